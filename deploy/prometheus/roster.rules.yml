@@ -118,15 +118,24 @@ groups:
       summary: "the Raft group has {{ $value }} voters"
       description: An even number is no safer than the odd number below it. Remove nodes that are gone for good.
   - alert: RosterStatesDiffer
-    expr: >-
-      (max by (job) (roster_raft_state_hash) != min by (job) (roster_raft_state_hash))
-      and on (job) (max by (job) (roster_raft_index{up_to="applied"}) == min by (job) (roster_raft_index{up_to="applied"}))
-      and on (job) (max by (job) (changes(roster_raft_index{up_to="applied"}[5m])) == 0)
-    for: 5m
+    expr: roster_raft_problem{kind=~"diverged|states_differ"} == 1
     labels: {severity: critical}
     annotations:
-      summary: nodes that applied the same log entries have different states
-      description: This is a bug. Keep the data directories and report it.
+      summary: "the persistent data of {{ $labels.instance }} differs from that of other members"
+      description: It does not serve this data. Keep its data directory. roster doctor says what to do.
+  - alert: RosterSeparateCluster
+    expr: roster_raft_problem{kind=~"separate_cluster|foreign_nodes"} == 1
+    labels: {severity: critical}
+    annotations:
+      summary: "peers of {{ $labels.instance }} belong to another cluster"
+      description: A node was restored, recovered or started alone. roster doctor says what to do.
+  - alert: RosterDiskNearlyFull
+    expr: roster_raft_problem{kind="disk_nearly_full"} == 1
+    for: 5m
+    labels: {severity: warning}
+    annotations:
+      summary: "the disk of {{ $labels.instance }} is nearly full"
+      description: With a full disk the node stops voting until it is restarted.
 
 - name: roster-clients
   rules:

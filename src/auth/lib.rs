@@ -3,10 +3,12 @@
 //! Start in `permission_check.rs`. [`Authorizer::authenticate`] turns credentials into a [`Principal`]. That turns a decoded
 //! value into an [`Authorized`] one, by the table in `engine/acl/operation.rs`. Handlers read and write only with such a proof.
 //!
-//! - `password.rs` and `token.rs`: password hashes and JWTs. `first_admin.rs` creates the first user.
+//! - `password.rs` and `token.rs`: password hashes and JWTs. `first_admin.rs` creates the first user, and `admin_reset.rs`
+//!   replaces a lost password.
 //! - `revocation.rs` applies changed permissions to connected clients.
 //! - `audit.rs` records changes, and `refusals.rs` refused requests.
 
+mod admin_reset;
 pub mod audit;
 mod first_admin;
 mod password;
@@ -23,6 +25,7 @@ use std::{
     time::Duration,
 };
 
+pub use admin_reset::request_admin_reset;
 use compact_str::CompactString;
 pub use first_admin::{FirstAdmin, PASSWORD_FILE};
 pub use password::{PasswordError, check_new_password};
@@ -49,7 +52,8 @@ use crate::{
 };
 
 /// Whether permissions are needed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::Display)]
+#[strum(serialize_all = "lowercase")]
 pub enum AuthMode {
     /// Everybody may do everything.
     Off,
@@ -250,6 +254,13 @@ impl Authorizer {
         sender: (IpAddr, bool),
     ) -> Result<(), AuthError> {
         if self.mode == AuthMode::On {
+            if self.rules().users().next().is_none()
+                && let why = self.group.status().why
+                && !why.is_empty()
+            {
+                // No password can be right, and not even `roster doctor` could tell why.
+                return Err(NodeError::Unavailable(why.into()).into());
+            }
             self.runtime.reader().committed_access()?;
         }
         self.refusals.note(self.runtime.clock().now(), &error, operation, target, sender);

@@ -116,13 +116,9 @@ impl Passwords {
 
     /// The hash of a new password.
     pub(crate) async fn hash(&self, by: Party, password: &str) -> Result<String, PasswordError> {
-        if password.is_empty() || password.len() > PASSWORD_BYTES {
-            return Err(PasswordError::Length);
-        }
         let password = password.to_owned();
         let turn = self.turn(by, Instant::now() + PATIENCE).await?;
-        let hashed = work(turn, move || Argon2::default().hash_password(password.as_bytes())).await?;
-        hashed.map(|hash| hash.to_string()).map_err(|error| PasswordError::System(error.to_string()))
+        work(turn, move || hash_password(&password)).await?
     }
 
     fn fingerprint(&self, parts: [&str; 3]) -> LoginDigest {
@@ -153,6 +149,15 @@ async fn work<T: Send + 'static>(turn: Turn, work: impl FnOnce() -> T + Send + '
         work()
     });
     working.await.map_err(|panic| PasswordError::System(panic.to_string()))
+}
+
+/// The hash of a new password. Takes tens of milliseconds.
+pub(crate) fn hash_password(password: &str) -> Result<String, PasswordError> {
+    if password.is_empty() || password.len() > PASSWORD_BYTES {
+        return Err(PasswordError::Length);
+    }
+    let hashed = Argon2::default().hash_password(password.as_bytes());
+    hashed.map(|hash| hash.to_string()).map_err(|error| PasswordError::System(error.to_string()))
 }
 
 /// Whether a password has this hash, from argon2 or, for users from Nacos, bcrypt.

@@ -145,7 +145,8 @@ pub(crate) fn logs(nodes: &ChaosCluster, journal: &RunJournal) {
     for node in &nodes.all {
         let name = format!("node {}", node.number + 1);
         let is_broken = |one: &InjectedFault| {
-            matches!(one.fault.kind, FaultKind::FullDisk | FaultKind::FailingSync) && one.target == name
+            matches!(one.fault.kind, FaultKind::FullDisk | FaultKind::FailingSync | FaultKind::DamagedFile)
+                && one.target == name
         };
         let disk_broke = injected.iter().any(is_broken);
         let text = fs::read_to_string(&node.log).unwrap_or_default();

@@ -47,6 +47,10 @@ pub(crate) enum FaultKind {
     FullDisk,
     /// Let fsync fail for the log of a node.
     FailingSync,
+    /// Stop a follower, and flip a bit in one of its Raft files. It must have all data or report the damage.
+    DamagedFile,
+    /// Give a follower an older copy of its data directory. It must come back as a new member.
+    RolledBackDisk,
     /// Cut a node off from all others.
     CutOff,
     /// Cut the leader off from all others.
@@ -61,6 +65,8 @@ pub(crate) enum FaultKind {
     Loss,
     /// Limit the bandwidth of one node.
     SlowLink,
+    /// Limit all links to 2 Mbit/s, with 100 ms of delay.
+    BandwidthLimit,
     /// Connect many clients at once, and disconnect them again.
     ConnectionStorm,
     /// Subscribe with a client that does not read its pushes.
@@ -103,6 +109,8 @@ impl FaultKind {
             | Self::EmptiedDisk
             | Self::ClockJump
             | Self::FullDisk
+            | Self::DamagedFile
+            | Self::RolledBackDisk
             | Self::FailingSync => FaultGroup::Processes,
             Self::CutOff
             | Self::CutOffLeader
@@ -110,6 +118,7 @@ impl FaultKind {
             | Self::OneWay
             | Self::Delay
             | Self::Loss
+            | Self::BandwidthLimit
             | Self::SlowLink => FaultGroup::Network,
             Self::ConnectionStorm | Self::SlowSubscriber | Self::HostileClient => FaultGroup::Clients,
         }
@@ -126,7 +135,12 @@ impl FaultKind {
 
     /// False if the fault hits all nodes.
     pub(crate) fn has_node(self) -> bool {
-        !matches!(self, Self::KillAll | Self::Delay | Self::Loss)
+        !matches!(self, Self::KillAll | Self::Delay | Self::Loss | Self::BandwidthLimit)
+    }
+
+    /// Whether the fault makes a disk lose or change what it has acknowledged.
+    pub(crate) fn changes_files(self) -> bool {
+        matches!(self, Self::DamagedFile | Self::RolledBackDisk)
     }
 
     /// Whether the fault needs the binary of another release.

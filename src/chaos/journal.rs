@@ -28,7 +28,7 @@ pub(crate) enum Promise {
     NeverBack,
     /// Each subscriber has the right lists in the end.
     FinalPush,
-    /// The memory and the open files of the nodes stay below a limit.
+    /// The memory, the disk and the open files of the nodes stay below a limit.
     Bounded,
     /// No node exits by itself, panics, or logs an error that no fault explains.
     Healthy,

@@ -15,6 +15,7 @@ mod beats;
 mod checker;
 pub mod client;
 mod compare_and_set;
+mod data_files;
 mod explanation;
 mod fault;
 mod http_client;
@@ -54,7 +55,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-pub use self::sample::file_bytes;
+pub use self::data_files::{copy_directory, file_bytes, files_below, flip_bit};
 use self::{
     fault::{FaultGroup, FaultKind},
     inject::Injector,

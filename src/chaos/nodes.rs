@@ -17,7 +17,10 @@ use roster_model::PEER_OFFSET;
 use roster_process::{ChildProcess, NodeLauncher, free_ports, this_program};
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, waitid};
 use serde_json::{Value, json};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::{
+    sync::Semaphore,
+    time::{Instant, sleep, timeout},
+};
 
 use super::{http_client::HttpClient, platform::Platform, proxy::ProxyLinks, shim::Shim};
 
@@ -60,9 +63,11 @@ pub(crate) struct ChaosCluster {
     pub all: Vec<ChaosNode>,
     pub links: Arc<ProxyLinks>,
     pub http: HttpClient,
+    /// Taken by faults of the network, and by faults that need a healthy network.
+    pub network_turn: Semaphore,
     /// The advertised addresses of all nodes, separated by commas.
     peers: String,
-    previous: Option<PathBuf>,
+    pub previous: Option<PathBuf>,
     /// The newest cluster version of the release that the nodes started with.
     first_version: u64,
 }
@@ -97,8 +102,15 @@ impl ChaosCluster {
                 child: Mutex::default(),
             });
         }
-        let mut nodes =
-            Self { all, links, peers, http: HttpClient::new()?, previous: platform.previous.clone(), first_version: 0 };
+        let mut nodes = Self {
+            all,
+            links,
+            peers,
+            http: HttpClient::new()?,
+            network_turn: Semaphore::new(1),
+            previous: platform.previous.clone(),
+            first_version: 0,
+        };
         for number in 0..count {
             nodes.launch(number)?;
         }

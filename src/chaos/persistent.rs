@@ -25,6 +25,7 @@ use tokio_util::sync::CancellationToken;
 use super::{compare_and_set::Appends, http_client::HttpClient, journal::RunJournal};
 use crate::{
     client::ListedService,
+    journal::Promise,
     linearizability::{Histories, RegisterOperation},
     random::SeededRng,
 };
@@ -37,6 +38,9 @@ const ERA: Duration = Duration::from_secs(10);
 /// Number of eras with different names. An era is closed after half of them, when none of its calls can be on its way any more.
 pub(super) const NAMES: usize = 12;
 const PAUSE: Duration = Duration::from_millis(20);
+/// One of so many versions of configs is large, up to this size.
+const LARGE_ONE_IN: usize = 50;
+const LARGEST_BYTES: usize = 1_000_000;
 /// How often a list is read at the end until it succeeds, and the pause between attempts.
 const TRIES: usize = 40;
 const AGAIN: Duration = Duration::from_millis(250);
@@ -68,6 +72,8 @@ pub(crate) struct PersistentWorkload {
     pub journal: Arc<RunJournal>,
     pub histories: Histories<RegisterKey>,
     pub appends: Appends,
+    /// Whether some versions of configs are large. Release 0.1.0 stops writing then.
+    pub has_large_values: bool,
     /// The first era that is not closed.
     pub first_open: AtomicUsize,
     pub versions: AtomicU64,
@@ -132,8 +138,14 @@ impl PersistentWorkload {
     async fn write(&self, node: &str, key: RegisterKey, caller: usize, operation: RegisterOperation) -> CallOutcome {
         let method = if matches!(operation, RegisterOperation::Put(_)) { Method::POST } else { Method::DELETE };
         let target = target(key, operation);
+        let body = match (key, operation) {
+            ((RegisterKind::Config, ..), RegisterOperation::Put(version)) => {
+                format!("content={}", self.content_of(version)).into()
+            }
+            _ => Bytes::new(),
+        };
         self.histories.called(key, caller, operation);
-        let outcome = match self.http.call(method, node, &target, Bytes::new()).await {
+        let outcome = match self.http.call(method, node, &target, body).await {
             Ok((200, _)) => CallOutcome::Done,
             Ok((503, _)) => CallOutcome::NotDone,
             Ok(_) => CallOutcome::Unknown,
@@ -168,7 +180,25 @@ impl PersistentWorkload {
     /// Reads the version of a config with a strong read.
     async fn config(&self, node: &str, key: RegisterKey) -> Result<Option<u64>> {
         let content = self.content(node, &target(key, RegisterOperation::Read(None))).await?;
-        Ok(content.map(|content| content.parse()).transpose()?)
+        let Some(content) = content else { return Ok(None) };
+        let version = content.split('.').next().unwrap_or_default().parse()?;
+        if content != self.content_of(version) {
+            self.journal.violated(
+                Promise::Linearizable,
+                format!("{node} has a content for version {version} that nobody wrote"),
+            );
+        }
+        Ok(Some(version))
+    }
+
+    /// The content of a version of a config: its number, and sometimes random letters, which compress badly.
+    fn content_of(&self, version: u64) -> String {
+        let mut chance = SeededRng::new(version, 0);
+        let length =
+            if self.has_large_values && chance.below(LARGE_ONE_IN) == 0 { chance.below(LARGEST_BYTES) } else { 0 };
+        let mut content = format!("{version}.");
+        content.extend((0..length).map(|_| char::from(b'a' + chance.below(26) as u8)));
+        content
     }
 
     /// Reads a config over the v2 API.
@@ -253,11 +283,9 @@ fn target((kind, group, number): RegisterKey, operation: RegisterOperation) -> S
         (RegisterKind::Instance, RegisterOperation::Put(version)) => {
             query.append_pair("metadata", &format!(r#"{{"version":"{version}"}}"#));
         }
-        (RegisterKind::Config, RegisterOperation::Put(version)) => {
-            query.append_pair("content", &version.to_string());
-        }
+
         (_, RegisterOperation::Read(_)) => drop(query.append_pair("consistency", "strong")),
-        (_, RegisterOperation::Delete) => {}
+        (RegisterKind::Config, RegisterOperation::Put(_)) | (_, RegisterOperation::Delete) => {}
     }
     format!("{path}?{}", query.finish())
 }

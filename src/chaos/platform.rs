@@ -9,7 +9,7 @@ use std::{
     process::{self, Command, Stdio},
 };
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use clap::ValueEnum;
 use roster_process::ProcessStats;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -63,12 +63,14 @@ impl Platform {
             if is_default {
                 skipped.push(format!("{}: {error:#}", names.join(", ")));
             } else if !names.is_empty() {
-                bail!("cannot inject {} on this machine: {error:#}", names.join(", "));
+                bail!("cannot inject {} here: {error:#}", names.join(", "));
             }
             Ok(())
         };
         require(self.library.as_ref().err(), FaultKind::needs_shim)?;
         require(self.proxy.as_ref().err(), |kind| kind.group() == FaultGroup::Network)?;
+        let too_old = self.previous.as_ref().map(|_| anyhow!("the release of --previous may not notice these faults"));
+        require(too_old.as_ref(), FaultKind::changes_files)?;
         if !self.measures_processes {
             skipped.push("the check of memory and open files: it needs /proc".to_owned());
         }
@@ -97,7 +99,6 @@ fn test_proxy() -> Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use anyhow::anyhow;
 
     use super::*;
 

@@ -14,19 +14,22 @@ use std::{
     time::Duration,
 };
 
+use parking_lot::Mutex;
 use prost::Message as _;
 use roster_wire::proto::peer::{Handshake, Hello, handshake::Step};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, TcpStream, tcp},
-    sync::watch,
-    time::sleep,
+    sync::{mpsc, watch},
+    time::{Instant, sleep_until},
 };
 use tokio_util::sync::CancellationToken;
 
 use crate::random::SeededRng;
 
 const CHUNK: usize = 16 * 1024;
+/// The most chunks of one connection that are on their way.
+const QUEUED_CHUNKS: usize = 64;
 /// How long data is delayed if it is "lost" and must be sent again.
 const SENT_AGAIN: Duration = Duration::from_millis(200);
 
@@ -43,10 +46,17 @@ pub struct LinkCondition {
     pub rate: Option<u32>,
 }
 
+impl LinkCondition {
+    /// 2 Mbit/s, with 100 ms of delay.
+    pub const NARROW: Self = Self { cut: false, delay: Duration::from_millis(100), loss: 0, rate: Some(250_000) };
+}
+
 struct ProxyLink {
     condition: watch::Sender<LinkCondition>,
     /// Number of chunks that arrived while the link had a fault.
     held: AtomicU64,
+    /// When all bytes so far are sent. The connections of a link share its rate and its queue, as behind a router.
+    busy_until: Mutex<Instant>,
 }
 
 /// The links between all nodes, by sender and receiver.
@@ -58,7 +68,11 @@ pub struct ProxyLinks {
 impl ProxyLinks {
     /// Links between so many nodes, without a fault.
     pub fn new(nodes: usize) -> Arc<Self> {
-        let line = || ProxyLink { condition: watch::Sender::new(LinkCondition::default()), held: AtomicU64::new(0) };
+        let line = || ProxyLink {
+            condition: watch::Sender::new(LinkCondition::default()),
+            held: AtomicU64::new(0),
+            busy_until: Mutex::new(Instant::now()),
+        };
         Arc::new(Self {
             lines: (0..nodes).map(|_| (0..nodes).map(|_| line()).collect()).collect(),
             stop: CancellationToken::new(),
@@ -83,7 +97,7 @@ impl ProxyLinks {
     }
 
     /// All links.
-    pub(crate) fn all(&self) -> Vec<(usize, usize)> {
+    pub fn all(&self) -> Vec<(usize, usize)> {
         let nodes = 0..self.lines.len();
         nodes.clone().flat_map(|from| nodes.clone().map(move |to| (from, to))).filter(|(from, to)| from != to).collect()
     }
@@ -128,27 +142,47 @@ impl ProxyLinks {
 
     async fn pump(&self, from: usize, to: usize, mut read: impl AsyncRead + Unpin, mut write: tcp::OwnedWriteHalf) {
         let line = &self.lines[from][to];
-        let mut condition = line.condition.subscribe();
-        let mut chance = SeededRng::new(from as u64, to as u64);
-        let mut buffer = vec![0; CHUNK];
-        while let Ok(length @ 1..) = read.read(&mut buffer).await {
-            let now = *condition.borrow_and_update();
-            if now != LinkCondition::default() {
-                line.held.fetch_add(1, Relaxed);
+        let (queue, mut queued) = mpsc::channel(QUEUED_CHUNKS);
+        let receive = async move {
+            let mut chance = SeededRng::new(from as u64, to as u64);
+            let mut buffer = vec![0; CHUNK];
+            while let Ok(length @ 1..) = read.read(&mut buffer).await {
+                // If sending fails, the other half has ended, and this one is dropped.
+                let _ = queue.send((line.arrival(length, &mut chance), buffer[..length].to_vec())).await;
             }
-            if now.cut && condition.wait_for(|condition| !condition.cut).await.is_err() {
-                return;
+            drop(queue);
+            std::future::pending::<()>().await;
+        };
+        let deliver = async {
+            let mut condition = line.condition.subscribe();
+            while let Some((arrival, chunk)) = queued.recv().await {
+                if let Some(arrival) = arrival {
+                    sleep_until(arrival).await;
+                }
+                let is_open = condition.wait_for(|condition| !condition.cut).await.is_ok();
+                if !is_open || write.write_all(&chunk).await.is_err() {
+                    return;
+                }
             }
-            let lost = if now.loss > chance.below(100) { SENT_AGAIN } else { Duration::ZERO };
-            let slow = now.rate.map_or(Duration::ZERO, |rate| Duration::from_secs_f64(length as f64 / f64::from(rate)));
-            let wait = now.delay + lost + slow;
-            if !wait.is_zero() {
-                sleep(wait).await;
-            }
-            if write.write_all(&buffer[..length]).await.is_err() {
-                return;
-            }
+        };
+        tokio::select! {
+            () = receive => {}
+            () = deliver => {}
         }
+    }
+}
+
+impl ProxyLink {
+    /// When a chunk that is sent now arrives. None if the link has no fault.
+    fn arrival(&self, length: usize, chance: &mut SeededRng) -> Option<Instant> {
+        let condition = Some(*self.condition.borrow()).filter(|now| *now != LinkCondition::default())?;
+        self.held.fetch_add(1, Relaxed);
+        let sending =
+            condition.rate.map_or(Duration::ZERO, |rate| Duration::from_secs_f64(length as f64 / f64::from(rate)));
+        let lost = if condition.loss > chance.below(100) { SENT_AGAIN } else { Duration::ZERO };
+        let mut busy_until = self.busy_until.lock();
+        *busy_until = Instant::now().max(*busy_until) + sending;
+        Some(*busy_until + condition.delay + lost)
     }
 }
 

@@ -52,6 +52,8 @@ pub(crate) struct RunStatistics {
     /// Resident memory in bytes, and open files, of the node with the most.
     pub resident: u64,
     pub descriptors: usize,
+    /// The largest data directory, in bytes.
+    pub disk: u64,
 }
 
 impl RunStatistics {
@@ -62,6 +64,7 @@ impl RunStatistics {
             slowest_push: most(|sample| sample.push),
             largest_lag: most(|sample| sample.lag),
             resident: most(|sample| sample.resident),
+            disk: most(|sample| sample.disk),
             descriptors: samples.iter().map(|sample| sample.descriptors).max().unwrap_or(0),
             ..Self::default()
         }
@@ -134,7 +137,12 @@ impl ChaosReport {
             did.converged.map_or_else(|| "never".into(), |took| format!("{took:.1} s")),
         ))?;
         if did.resident > 0 {
-            print(format_args!("a node used at most {} MiB and {} open files", did.resident >> 20, did.descriptors))?;
+            print(format_args!(
+                "a node used at most {} MiB of memory, {} MiB of disk and {} open files",
+                did.resident >> 20,
+                did.disk >> 20,
+                did.descriptors
+            ))?;
         }
         print(format_args!("{}: seed {}, {:.0} s", self.result, self.seed, self.seconds))?;
         Ok(())

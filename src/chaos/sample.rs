@@ -1,8 +1,7 @@
-//! Takes measurements twice a second, for the timeline, and checks the limits of memory and open files.
+//! Takes measurements twice a second, for the timeline, and checks the limits of memory, disk and open files.
 
 use std::{
     fs,
-    path::Path,
     sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
@@ -17,10 +16,13 @@ use super::{
     persistent::PersistentWorkload,
     push_checker::{CheckedSubscriber, SharedChecks},
 };
+use crate::file_bytes;
 
 const EVERY: Duration = Duration::from_millis(500);
-/// The limit of a node's resident memory in bytes. Normally a node needs a tenth of it.
+/// The limit of a node's resident memory in bytes.
 const RESIDENT: u64 = 512 << 20;
+/// The limit of a data directory in bytes, however much is written.
+const DISK: u64 = 400 << 20;
 /// The limit of open files. It allows for all clients, a connection storm, and the node's own files.
 const DESCRIPTORS: usize = 1_500;
 
@@ -65,6 +67,9 @@ impl Sampler {
         if sample.resident > RESIDENT {
             self.journal.violated(Promise::Bounded, format!("a node uses {} MiB of memory", sample.resident >> 20));
         }
+        if sample.disk > DISK {
+            self.journal.violated(Promise::Bounded, format!("a node uses {} MiB of disk", sample.disk >> 20));
+        }
         if sample.descriptors > DESCRIPTORS {
             self.journal.violated(Promise::Bounded, format!("a node has {} open files", sample.descriptors));
         }
@@ -82,13 +87,5 @@ impl Sampler {
             pids().filter_map(|pid| ProcessStats::take(pid).ok()).map(|reading| reading.resident_bytes).max();
         let open = pids().filter_map(|pid| Some(fs::read_dir(format!("/proc/{pid}/fd")).ok()?.count())).max();
         (resident.unwrap_or(0), open.unwrap_or(0))
-    }
-}
-
-/// The length of a file, or of all files below a directory. What is removed meanwhile counts as empty.
-pub fn file_bytes(path: &Path) -> u64 {
-    match fs::read_dir(path) {
-        Ok(entries) => entries.flatten().map(|entry| file_bytes(&entry.path())).sum(),
-        Err(_) => path.metadata().map_or(0, |file| file.len()),
     }
 }

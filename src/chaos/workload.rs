@@ -75,6 +75,7 @@ impl ChaosWorkload {
             journal: journal.clone(),
             histories: Default::default(),
             appends: Default::default(),
+            has_large_values: nodes.previous.is_none(),
             first_open: 0.into(),
             versions: 1.into(),
             answered: 0.into(),

@@ -1,6 +1,6 @@
 //! An HTTP client for the API of a node.
 
-use std::{path::Path, time::Duration};
+use std::{error::Error, io, path::Path, time::Duration};
 
 use anyhow::{Context, anyhow};
 use bytes::Bytes;
@@ -9,8 +9,11 @@ use reqwest::{
     header::CONTENT_TYPE,
     multipart::{Form, Part},
 };
+use roster_cluster::raft::Backup;
 use roster_model::limits::{BATCH_TIMEOUT, OPERATION_REQUEST_TIMEOUT};
+use roster_process::{login_of_commands, terminal::say};
 use serde_json::Value;
+use tokio_rustls::rustls::{self, CertificateError};
 
 use crate::{
     ApiArgs,
@@ -108,9 +111,44 @@ fn nacos_data((status, body): (StatusCode, Bytes)) -> anyhow::Result<Value> {
 fn refused(status: StatusCode, body: &[u8]) -> anyhow::Error {
     let answer: Value = serde_json::from_slice(body).unwrap_or_default();
     match answer["data"].as_str().or(answer["message"].as_str()) {
+        Some(why)
+            if status == StatusCode::FORBIDDEN
+                && let Some(remedy) = login_remedy(why) =>
+        {
+            anyhow!("refused: {remedy}")
+        }
         Some(why) => anyhow!("refused: {why}"),
         None => anyhow!("the node answered {status}: {}", super::printable(String::from_utf8_lossy(body).trim())),
     }
+}
+
+/// What to do about a refused login. The node's own text is for applications, which have other settings.
+fn login_remedy(why: &str) -> Option<String> {
+    let (refusal, _) = why.split_once('!')?;
+    Some(match (refusal, login_of_commands()) {
+("user not found", None) => "user not found! This node needs a login: set ROSTER_LOGIN to user:password".into(),
+("user not found", Some(_)) => "user not found! The user or the password in ROSTER_LOGIN is wrong; `roster user reset-admin` replaces a lost one".into(),
+("authorization failed", _) => format!("{why} Set ROSTER_LOGIN to a user who has it"),
+_ => return None,
+})
+}
+
+/// The error for a request without a response. It names the flag that helps if TLS is the cause.
+fn unreachable(server: &NodeAddress, error: reqwest::Error) -> anyhow::Error {
+    let error = anyhow::Error::from(error.without_url());
+    let remedy = match error.chain().find_map(tls_error) {
+        Some(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature)) => {
+            " (name the CA of its certificate with --ca)"
+        }
+        Some(rustls::Error::AlertReceived(_)) => " (it may need another --client-certificate and --client-key)",
+        _ => "",
+    };
+    error.context(format!("cannot reach a node at {server}{remedy}"))
+}
+
+/// An `io::Error` does not name the error that it wraps as its source.
+fn tls_error<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a rustls::Error> {
+    error.downcast_ref().or_else(|| tls_error(error.downcast_ref::<io::Error>()?.get_ref()?))
 }
 
 /// Downloads `path` of the node at `server` to a new file and returns its length in bytes. If the download fails, no file is
@@ -124,11 +162,16 @@ pub(super) async fn download(
     let mut out = NewFile::create(file, FileAccess::Owner)?;
     let response = tokio::time::timeout(OPERATION, server.request(Method::GET, path)?.query(query).send()).await;
     let response = response.with_context(|| format!("the node at {server} did not answer within {OPERATION:?}"))?;
-    let mut response =
-        response.map_err(reqwest::Error::without_url).with_context(|| format!("cannot reach a node at {server}"))?;
+    let mut response = response.map_err(|error| unreachable(server, error))?;
     let status = response.status();
     if !status.is_success() {
         return Err(refused(status, &response.bytes().await?));
+    }
+    if let Some(why) = response.headers().get(Backup::WARNING_HEADER) {
+        say(format_args!(
+            "warning: the backup may lack acknowledged changes: {}",
+            String::from_utf8_lossy(why.as_bytes())
+        ));
     }
     let mut length = 0;
     loop {
@@ -159,12 +202,12 @@ async fn exchange(
     let unknown =
         if request.method() == Method::GET { "" } else { "; the change may still happen, check before you repeat it" };
     let exchange = async {
-        let response = client.execute(request).await.map_err(reqwest::Error::without_url)?;
+        let response = client.execute(request).await?;
         let status = response.status();
-        anyhow::Ok((status, response.bytes().await?))
+        Ok((status, response.bytes().await?))
     };
     tokio::time::timeout(timeout, exchange)
         .await
         .with_context(|| format!("the node at {server} did not answer within {timeout:?}{unknown}"))?
-        .with_context(|| format!("cannot reach a node at {server}"))
+        .map_err(|error| unreachable(server, error))
 }

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::{
-    ApiArgs,
+    ApiArgs, backup,
     client::{OPERATION, download},
     items, table,
 };
@@ -63,14 +63,22 @@ pub(super) enum ClusterCommand {
         #[command(flatten)]
         target: ApiArgs,
     },
-    /// Restore a backup into an empty data directory. Then start a node with it, and let other nodes join.
+    /// Check that a backup file is intact, and show what it contains.
+    CheckBackup {
+        /// File written by `roster cluster backup`.
+        file: PathBuf,
+    },
+    /// Restore one namespace of a backup into the running cluster. Shows a preview, unless --apply is given.
+    RestoreNamespace(backup::RestoreNamespaceArgs),
+    /// Restore a backup into an empty data directory, on one machine only. Then start a node with it, and let other nodes join.
     Restore {
         /// File written by `roster cluster backup`.
         file: PathBuf,
         #[command(flatten)]
         place: StoppedNodeArgs,
     },
-    /// Make a stopped node a new cluster of one, after most nodes were lost for good. Changes that only those nodes had are lost.
+    /// Make a stopped node a new cluster of one, after most nodes were lost for good, its files were damaged or its address changed.
+    /// Changes that only those nodes had are lost.
     Recover {
         #[command(flatten)]
         place: StoppedNodeArgs,
@@ -106,9 +114,7 @@ pub(super) async fn run(command: ClusterCommand) -> anyhow::Result<ExitCode> {
             let cluster = target.get("/cluster", &[]).await?;
             let own = text(&cluster["node"], "address");
             change(&target, Method::DELETE, "/cluster/members", &[("address", &own)], None).await?;
-            print(format_args!(
-                "{own} has left the cluster and stops; empty its data directory before it joins again"
-            ))?;
+            print(format_args!("{own} has left the cluster and stops; it needs a new data directory to join again"))?;
         }
         ClusterCommand::Remove { address, target } => {
             let address = address.to_string();
@@ -134,10 +140,12 @@ pub(super) async fn run(command: ClusterCommand) -> anyhow::Result<ExitCode> {
             };
             print(format_args!("{bytes} bytes in {}", file.display()))?;
         }
+        ClusterCommand::CheckBackup { file } => backup::check(&file)?,
+        ClusterCommand::RestoreNamespace(args) => return backup::restore_namespace(args).await,
         ClusterCommand::Restore { file, place } => {
             let restored = raft::restore(&file, &place.data, &place.advertise.to_compact_string()).await?;
             print(format_args!(
-                "{restored} entries restored to {}; now start a node with this data directory",
+                "{restored} entries restored to {}; now start a node with this data directory, and let the other nodes join it with empty ones",
                 place.data.display()
             ))?;
         }
@@ -189,7 +197,9 @@ fn group(raft: &Value) -> String {
             voter["matched"].as_u64().map_or("unknown".to_owned(), |index| index.to_string()),
         ]);
     }
-    format!("{out}\n{voters}")
+    let problems: String =
+        items(&raft["problems"]).iter().map(|problem| format!("\nproblem: {}", text(problem, "text"))).collect();
+    format!("{out}\n{voters}{problems}")
 }
 
 fn shown(cluster: &Value) -> String {

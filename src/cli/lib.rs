@@ -8,6 +8,7 @@
 //! Start at [`OperatorCommand`]. Its doc comments, and those of the arguments, are the help texts.
 
 mod audit;
+mod backup;
 mod cert;
 mod client;
 mod cluster;

@@ -1,12 +1,20 @@
 //! The commands `roster user` and `roster role`.
 
-use std::{io::Read, process::ExitCode};
+use std::{
+    io::Read,
+    path::{Path, PathBuf},
+    process::ExitCode,
+    time::Duration,
+};
 
+use anyhow::Context;
 use clap::Subcommand;
 use reqwest::Method;
-use roster_auth::{Authorizer, check_new_password};
-use roster_process::login_of_commands;
+use roster_auth::{Authorizer, check_new_password, request_admin_reset};
+use roster_model::{FIRST_ADMIN, limits};
+use roster_process::{login_of_commands, terminal::print};
 use serde_json::{Value, json};
+use tokio::time::{sleep, timeout};
 
 use crate::{ApiArgs, client::call_account, items, printable, table, text};
 
@@ -34,6 +42,17 @@ pub(super) enum UserCommand {
         password: PasswordSource,
         #[command(flatten)]
         target: ApiArgs,
+    },
+    /// Replace a lost admin password. Needs no login: run it on the machine of a node, as root or as the account of the node.
+    ResetAdmin {
+        /// Name of the user. It is created and made an admin if necessary.
+        #[arg(default_value = FIRST_ADMIN)]
+        name: String,
+        /// Data directory of the node.
+        #[arg(long)]
+        data: PathBuf,
+        #[command(flatten)]
+        password: PasswordSource,
     },
     /// Delete a user and take away its roles.
     Remove {
@@ -76,9 +95,14 @@ impl PasswordSource {
         Ok(password)
     }
 
-    /// Says what was done. A random password is printed, because nobody else knows it.
+    /// A random password is printed, because nobody else knows it.
+    fn describe(&self, password: &str) -> String {
+        if self.stdin { "the given password".to_owned() } else { format!("the password {password}") }
+    }
+
+    /// Says what was done.
     fn report(&self, target: &ApiArgs, what: &str, password: &str) -> anyhow::Result<ExitCode> {
-        let which = if self.stdin { "the given password".to_owned() } else { format!("the password {password}") };
+        let which = self.describe(password);
         let json = json!({"changed": true, "password": (!self.stdin).then_some(password)});
         target.report(&json, &format!("{} {which}", printable(what)))
     }
@@ -152,6 +176,7 @@ pub(super) async fn run_user(command: UserCommand) -> anyhow::Result<ExitCode> {
         UserCommand::Remove { name, target } => {
             change(&target, Method::DELETE, "/user", &[("username", &name)], &format!("{name} is deleted")).await
         }
+        UserCommand::ResetAdmin { name, data, password } => reset_admin(&name, &data, &password).await,
         UserCommand::Refused { target } => list_refused(&target).await,
         UserCommand::TokenKey { stdin, revoke, target } => {
             let key = json!({"key": stdin.then(read_line).transpose()?, "revoke": revoke});
@@ -159,6 +184,32 @@ pub(super) async fn run_user(command: UserCommand) -> anyhow::Result<ExitCode> {
             target.report(&answer, "new tokens are signed with another key")
         }
     }
+}
+
+async fn reset_admin(name: &str, data: &Path, source: &PasswordSource) -> anyhow::Result<ExitCode> {
+    const TIMEOUT: Duration = Duration::from_secs(20);
+    anyhow::ensure!(
+        (1..=limits::ACCOUNT_NAME).contains(&name.trim().len()) && !name.contains(':'),
+        "`{name}` cannot be the name of a user"
+    );
+    let password = source.read()?;
+    let request = request_admin_reset(data, name, &password)
+        .with_context(|| format!("cannot leave the request in the data directory {}", data.display()))?;
+    let applied = async {
+        while request.exists() {
+            sleep(Duration::from_millis(100)).await;
+        }
+    };
+    let which = source.describe(&password);
+    if timeout(TIMEOUT, applied).await.is_err() {
+        print(format_args!(
+            "not done yet: {name} gets {which} when the node runs and has a leader. To withdraw this, remove {}",
+            request.display()
+        ))?;
+        return Ok(ExitCode::FAILURE);
+    }
+    print(format_args!("{name} is an admin, and has {which}"))?;
+    Ok(ExitCode::SUCCESS)
 }
 
 pub(super) async fn run_role(command: RoleCommand) -> anyhow::Result<ExitCode> {

@@ -159,6 +159,19 @@ impl CommittedValue {
         }
     }
 
+    /// The namespace whose content this value is. None for values of the whole cluster, for history, and for drains.
+    pub fn namespace(&self) -> Option<&str> {
+        match self {
+            CommittedValue::Service { service, .. }
+            | CommittedValue::Cluster { service, .. }
+            | CommittedValue::Override { service, .. }
+            | CommittedValue::Instance { service, .. } => Some(&service.namespace),
+            CommittedValue::Namespace(namespace) => Some(&namespace.id),
+            CommittedValue::Config(config) => Some(&config.key.namespace),
+            _ => None,
+        }
+    }
+
     /// The same value, which shares a long content with its encoding.
     pub fn sharing(mut self, encoded: &Bytes) -> Self {
         match &mut self {

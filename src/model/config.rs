@@ -177,6 +177,11 @@ impl Config {
         Self { key, audience: Audience::All, serial: 0, revision: 0, md5, attributes, changed, content }
     }
 
+    /// Whether both have the same content, attributes and audience.
+    pub fn has_same_content(&self, other: &Self) -> bool {
+        (&self.content, &self.attributes, &self.audience) == (&other.content, &other.attributes, &other.audience)
+    }
+
     /// Refuses an empty content, and attributes that Nacos refuses.
     pub fn check(&self) -> Result<(), ConfigError> {
         if self.content.is_empty() {

@@ -150,10 +150,14 @@ pub const SYNC_RETRY_MILLIS: u64 = 1_000;
 pub const SYNC_RETRY_MAX_MILLIS: u64 = 30_000;
 /// Messages with publications that may wait for acks of one member. Enough for a distant one.
 pub const SYNCS_IN_FLIGHT: usize = 16;
-/// Publications in one message between nodes. It has a megabyte at most, so that heartbeats do not wait for long.
+/// Publications in one message between nodes.
 pub const SYNC_STATES: usize = 512;
 /// Instances, or KiB of them, in one message between nodes. What a client publishes for one service is never split.
-pub const SYNC_INSTANCES: usize = 1_024;
+pub const SYNC_INSTANCES: usize = 256;
+/// Instances, or KiB of them, that may wait for acks of one member. On a slow link, heartbeats and newer changes wait behind them.
+pub const SYNC_WEIGHT_IN_FLIGHT: usize = 4 * SYNC_INSTANCES;
+/// For so many instances of a message, or KiB of them, its ack may take one more second.
+pub const SYNC_WEIGHT_PER_SECOND: usize = 64;
 /// Publications that are compared for one message. A bucket is never split.
 pub const CONTENTS: usize = 4_096;
 /// Pause between digests to a member (Nacos `nacos.core.protocol.distro.data.verify.intervalMs`).

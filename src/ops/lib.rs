@@ -6,7 +6,7 @@
 //! - `losses/` finds services that lost instances, `dependencies.rs` who calls whom, and `trend/` has numbers over time.
 //! - `search/`, `name_patterns.rs`, `clients.rs` and `subscribers.rs` find services and their clients. `watch.rs` streams changes.
 //! - `configs/` has searches, history, imports and listeners of configs.
-//! - `origins.rs` starts, shows and ends migrations and links.
+//! - `origins.rs` starts, shows and ends migrations and links. `restore.rs` restores a namespace from a backup.
 //! - `reads.rs` reads the registry for all of them and for the HTTP handlers. Each read takes an authorization proof.
 //!
 //! One node answers for the whole cluster: `scatter_gather.rs` asks the other nodes, and `operator_service.rs` answers there.
@@ -26,16 +26,18 @@ mod operator_service;
 pub mod origins;
 pub mod reads;
 pub mod recorder;
+pub mod restore;
 mod scatter_gather;
 pub mod search;
 pub mod subscribers;
 pub mod trend;
 pub mod watch;
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use compact_str::CompactString;
 pub use operator_service::add_operator_service;
+use parking_lot::Mutex;
 use roster_auth::{AuthError, Authorizer};
 use roster_bridge::Bridges;
 use roster_cluster::{peer::Peers, raft::Consensus};
@@ -59,6 +61,8 @@ pub struct Ops {
     pub authorizer: Arc<Authorizer>,
     /// The bridges to other registries.
     pub bridges: Arc<Bridges>,
+    /// Why renewed certificate files are not used, by who checks the certificate: `clients` or `nodes`.
+    pub refused_certificates: Mutex<BTreeMap<&'static str, String>>,
     /// `None` if the flight recorder is off.
     recorder: Option<Arc<FlightRecorder>>,
     search: SearchCache,
@@ -118,6 +122,7 @@ impl Ops {
             peers,
             group,
             authorizer,
+            refused_certificates: Mutex::default(),
             recorder,
             search,
             load,

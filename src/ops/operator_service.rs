@@ -168,7 +168,10 @@ impl Operator for OperatorService {
         let language = Language::accepted(&request.into_inner().language);
         let found = self.0.local_findings(language, true).await.map_err(unavailable)?;
         let finding = |Finding { serious, kind, problem, advice }| proto::Finding { serious, kind, problem, advice };
-        Ok(Response::new(proto::ExamineAnswer { findings: found.into_iter().map(finding).collect() }))
+        Ok(Response::new(proto::ExamineAnswer {
+            findings: found.into_iter().map(finding).collect(),
+            auth: self.0.authorizer.mode().to_string(),
+        }))
     }
 
     async fn bridges(&self, _: Request<proto::BridgesRequest>) -> Result<Response<proto::BridgesAnswer>, Status> {

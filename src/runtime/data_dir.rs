@@ -12,6 +12,7 @@ use rustix::{fs::Mode, process::umask};
 use thiserror::Error;
 
 use crate::{
+    durable,
     journal::PublicationsFile,
     node_id::{self, NodeIdFileError},
 };
@@ -75,6 +76,13 @@ impl DataDir {
     /// The directory of the flight recorder.
     pub fn events(&self) -> PathBuf {
         self.path.join("events")
+    }
+
+    /// Removes the id of the node and its ephemeral instances, so that it starts as a new node. The other members ignore a node whose
+    /// directory is older than a start that they have seen.
+    pub fn forget_node(&self) -> io::Result<()> {
+        durable::remove(&self.entries.path)?;
+        durable::remove(&self.path.join(node_id::NAME))
     }
 
     /// The id of the node. It is created at the first start and never changes.

@@ -38,6 +38,15 @@ pub fn replace(dir: &Path, name: &str, write: impl FnOnce(&mut File) -> io::Resu
     File::open(dir)?.sync_all()
 }
 
+/// Removes a file if it exists. This survives a power cut.
+pub fn remove(path: &Path) -> io::Result<()> {
+    match fs::remove_file(path) {
+        Ok(()) => sync_parent(path),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        Err(error) => Err(error),
+    }
+}
+
 /// The content of a file. `None` if it does not exist.
 pub fn read(path: &Path) -> io::Result<Option<Vec<u8>>> {
     match fs::read(path) {

@@ -28,7 +28,7 @@ use roster_wire::peer::{JournalTime, Phase, StatesError, append_state, begin_sta
 use thiserror::Error;
 use tokio::time::Instant;
 
-use crate::{DataDir, Runtime, durable};
+use crate::{DataDir, Runtime, durable, propagate_panic};
 
 /// Interval for writing changes.
 const PERIOD: Duration = Duration::from_secs(5);
@@ -75,7 +75,7 @@ pub enum PublicationsFileError {
 /// The publications file of a data directory.
 #[derive(Debug)]
 pub(super) struct PublicationsFile {
-    path: PathBuf,
+    pub(super) path: PathBuf,
     /// `None` before the first write and after a failed one. The next write then creates a new file.
     journal: Mutex<Option<JournalFile>>,
 }
@@ -228,9 +228,13 @@ impl Runtime {
         loop {
             let (began, mut pause) = (Instant::now(), PERIOD);
             // Also without changes: the time of the last record tells the next run for how long the node was down.
-            if let Err(error) = self.store_publications_now(&data).await {
-                tracing::warn!(%error, "cannot store publications; they would be lost if all nodes restarted");
-                pause = PERIOD.max(began.elapsed() * RETRY);
+            match self.store_publications_now(&data).await {
+                Ok(()) => {}
+                Err(PublicationsFileError::Task(ended)) => propagate_panic(Err(ended)),
+                Err(error) => {
+                    tracing::warn!(%error, "cannot store publications; they would be lost if all nodes restarted");
+                    pause = PERIOD.max(began.elapsed() * RETRY);
+                }
             }
             tokio::time::sleep(pause).await;
         }

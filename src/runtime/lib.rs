@@ -25,6 +25,7 @@ mod node_id;
 mod node_lock;
 pub mod probe;
 mod source_limit;
+mod task;
 
 use std::{
     future::Future,
@@ -50,6 +51,7 @@ use roster_engine::{
 };
 use roster_model::{Millis, SteadyTime, Tick, limits};
 pub use source_limit::{FairLimit, LogLimit, Source};
+pub use task::propagate_panic;
 use tokio::sync::{Notify, watch};
 
 use crate::{encoder::Encoder, node_lock::NodeLock};
@@ -265,7 +267,7 @@ impl Runtime {
                 Ok(Err(error)) => {
                     tracing::warn!(%error, "cannot store the clock ceiling; timestamps may be repeated after a restart");
                 }
-                Err(panic) => tracing::error!(%panic, "storing the clock ceiling failed"),
+                Err(ended) => propagate_panic(Err(ended)),
             }
         }
     }

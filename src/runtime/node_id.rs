@@ -12,7 +12,7 @@ use thiserror::Error;
 
 use crate::durable;
 
-const NAME: &str = "node-id";
+pub(super) const NAME: &str = "node-id";
 
 /// Why the id of the node cannot be read or created.
 #[derive(Debug, Error)]

@@ -1,12 +1,12 @@
 //! The parts of a node that communicate with the other nodes.
 
-use std::sync::Arc;
+use std::{io, sync::Arc};
 
 use compact_str::{CompactString, ToCompactString};
 use roster_api::nacos::udp::UdpPusher;
 use roster_cluster::{
     peer::{self, Peers},
-    raft::Bootstrap,
+    raft::{Bootstrap, prepare_rejoin},
 };
 use roster_engine::node::{Input, Output};
 use roster_model::{Address, HostPort, InstanceHealth, PEER_OFFSET, limits};
@@ -76,14 +76,18 @@ pub(super) fn restore(runtime: &Runtime, data: &DataDir) {
     }
 }
 
-/// How this node finds its Raft group.
-pub(super) fn raft_bootstrap(cluster: &ClusterSettings, data: &DataDir, place: &OwnEntry) -> Bootstrap {
+/// How this node finds its Raft group. If the last run has found the data rolled back, this sets that data aside.
+pub(super) fn raft_bootstrap(cluster: &ClusterSettings, data: &DataDir, place: &OwnEntry) -> io::Result<Bootstrap> {
     let joins = cluster.join.iter().map(HostPort::to_compact_string);
     let is_initial_member = cluster.join.is_empty();
     let mut seeds: Vec<CompactString> =
         if is_initial_member { place.peers.iter().chain([&place.address]).cloned().collect() } else { joins.collect() };
+    let former_members = prepare_rejoin(data)?;
+    let is_initial_member = is_initial_member && former_members.is_none();
+    seeds.extend(former_members.into_iter().flatten());
     seeds.sort_unstable();
-    Bootstrap { dir: data.raft(), seeds, is_initial_member }
+    seeds.dedup();
+    Ok(Bootstrap { dir: data.raft(), seeds, is_initial_member })
 }
 
 /// Serves the cluster port until `stop`.

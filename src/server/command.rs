@@ -1,10 +1,18 @@
 //! The command `roster server`.
 
-use std::{os::fd::AsFd, path::PathBuf, process::ExitCode, sync::Arc};
+use std::{
+    env, io,
+    net::SocketAddr,
+    os::{fd::AsFd, unix::process::CommandExt},
+    path::PathBuf,
+    pin::pin,
+    process::{Command, ExitCode},
+    sync::Arc,
+};
 
 use anyhow::Context;
 use clap::{ArgAction, Args};
-use futures_util::future::LocalBoxFuture;
+use futures_util::{FutureExt, future::LocalBoxFuture};
 use roster_auth::AuthMode;
 use roster_process::terminal::{print, say};
 use roster_runtime::Log;
@@ -14,7 +22,7 @@ use tokio::{
 };
 
 use crate::server::{
-    Server,
+    Server, StopCause,
     settings::{LogFormat, RawSettings, ServerSettings},
 };
 
@@ -58,19 +66,44 @@ async fn execute(args: ServerArgs) -> anyhow::Result<ExitCode> {
     // Install the signal handlers before the node opens its ports, so that no signal is missed.
     let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
     let input = args.exit_with_parent.then(standard_input).transpose()?;
-    let server = Server::start_with_log(&settings, Some(log)).await?;
-    let mut result = Ok(ExitCode::SUCCESS);
-    tokio::select! {
-        error = server.binary_too_old() => result = Err(anyhow::Error::from(error).context("cannot be a member of this cluster")),
-        _ = interrupt.recv() => {}
-        _ = terminate.recv() => {}
-        () = end_of(input) => {}
-        () = server.removed() => tracing::warn!("this node was removed from the cluster"),
-        () = serve(&server, &settings) => {}
-    }
+    let mut server = Server::start_with_log(&settings, Some(log)).await?;
+    let mut asked_to_stop = pin!(async {
+        tokio::select! {
+            _ = interrupt.recv() => {}
+            _ = terminate.recv() => {}
+            () = end_of(input) => {}
+        }
+    });
+    let (ready, addresses) = (server.ready(), server.addresses());
+    let serve = async {
+        ready.await;
+        announce(addresses, &settings);
+        std::future::pending::<()>().await;
+    };
+    let cause = tokio::select! {
+        cause = server.stop_cause() => Some(cause),
+        () = &mut asked_to_stop => None,
+        () = serve => None,
+    };
     tracing::info!("stopping: closing {} connections", server.connections().len());
     server.stop().await;
-    result
+    match cause {
+        Some(StopCause::BinaryTooOld(error)) => return Err(error).context("cannot be a member of this cluster"),
+        Some(StopCause::TaskFailed(error)) => {
+            return Err(error).context("a background task has failed; restart the node, and please report this bug");
+        }
+        Some(StopCause::RolledBack) if asked_to_stop.now_or_never().is_none() => {
+            return Err(restart()).context("cannot restart after a rollback; start the node again");
+        }
+        Some(StopCause::Removed) => tracing::warn!("this node was removed from the cluster"),
+        Some(StopCause::RolledBack) | None => {}
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Replaces this process by a new run of the same command. It keeps its process id, so no supervisor is needed. Returns only an error.
+fn restart() -> io::Error {
+    env::current_exe().map_or_else(|error| error, |program| Command::new(program).args(env::args_os().skip(1)).exec())
 }
 
 /// Standard input, which must be a pipe.
@@ -86,15 +119,7 @@ async fn end_of(input: Option<pipe::Receiver>) {
     let _ = tokio::io::copy(&mut input, &mut tokio::io::sink()).await;
 }
 
-/// Prints the addresses when the node is ready. Never completes.
-async fn serve(server: &Server, settings: &ServerSettings) {
-    server.ready().await;
-    announce(server, settings);
-    std::future::pending::<()>().await;
-}
-
-fn announce(server: &Server, settings: &ServerSettings) {
-    let [main, grpc] = server.addresses();
+fn announce([main, grpc]: [SocketAddr; 2], settings: &ServerSettings) {
     say(format_args!(
         "roster {} is ready: {main} for HTTP, {grpc} for gRPC clients (they are configured with {main}), data in {}",
         env!("CARGO_PKG_VERSION"),

@@ -50,7 +50,11 @@ use roster_runtime::{
     CeilingError, DataDir, DataDirError, Log, NodeIdFileError, Runtime, connection::Connections, metrics::Metrics,
 };
 use thiserror::Error;
-use tokio::{net::TcpListener, task::JoinSet, time::timeout};
+use tokio::{
+    net::TcpListener,
+    task::{JoinError, JoinSet},
+    time::timeout,
+};
 use tokio_util::sync::CancellationToken;
 
 use crate::server::{
@@ -98,8 +102,11 @@ pub enum StartError {
     #[error(transparent)]
     MemberIdentity(#[from] MemberIdentityError),
     /// This node was removed from its cluster.
-    #[error("this node was removed from its cluster; empty the data directory {0} before the node joins again")]
+    #[error("this node was removed from its cluster; rename the data directory {0} before the node joins again")]
     Removed(PathBuf),
+    /// The data of a rolled-back node cannot be moved.
+    #[error("cannot set the rolled-back data aside: {0}")]
+    Quarantine(io::Error),
     /// A thread cannot be started.
     #[error("cannot start a thread: {0}")]
     Thread(io::Error),
@@ -128,6 +135,19 @@ pub enum StartError {
     Metrics(#[from] metrics_exporter_prometheus::BuildError),
 }
 
+/// Why a running node must be stopped.
+#[derive(Debug)]
+pub enum StopCause {
+    /// It was removed from the cluster.
+    Removed,
+    /// Its data directory was rolled back. At its next start it joins as a new member.
+    RolledBack,
+    /// The cluster is too new for this binary.
+    BinaryTooOld(BinaryTooOld),
+    /// One of its background tasks has panicked.
+    TaskFailed(JoinError),
+}
+
 /// A running node.
 pub struct Server {
     addresses: [SocketAddr; 2],
@@ -139,7 +159,7 @@ pub struct Server {
     signals: Signals,
     tasks: JoinSet<()>,
     group: Arc<Group>,
-    raft: std::thread::JoinHandle<()>,
+
     grace: Duration,
 }
 
@@ -172,17 +192,17 @@ impl Server {
         let place = own_entry::find(&settings.cluster, addresses[0], reachable(addresses[0])).await?;
         let data = Arc::new(DataDir::open(&settings.data)?);
         check_version(&data.raft(), settings.raft.newest_version)?;
+        let bootstrap = raft_bootstrap(&settings.cluster, &data, &place).map_err(StartError::Quarantine)?;
         let metrics = Metrics::install()?;
         let membership = Membership {
             this: data.node_id()?,
             address: place.address.clone(),
             peers: place.peers.clone(),
-            joins: !settings.cluster.join.is_empty(),
+            joins: !bootstrap.is_initial_member && place.peers.is_empty(),
         };
         let runtime = Runtime::start(settings.node, membership, &data)?;
         restore(&runtime, &data);
         let (peers, node_certificate) = cluster::peers(settings, &runtime, place.peers.clone())?;
-        let bootstrap = raft_bootstrap(&settings.cluster, &data, &place);
         let group = Group::new(runtime.clone(), peers.clone(), bootstrap, settings.raft.clone())?;
         let connections = Connections::new(runtime.clone(), settings.connection);
         let (tls, certificate) = ClientTls::load(settings, &runtime, &place.address)?.unzip();
@@ -220,9 +240,11 @@ impl Server {
         tasks.spawn(until(ended.clone(), peers.dial()));
         tasks.spawn(until(stop.clone(), auth_tasks(settings, auth.clone(), connections.clone())));
         for certificate in certificate.into_iter().chain(node_certificate) {
-            tasks.spawn(until(stop.clone(), certificate.run()));
+            tasks.spawn(until(stop.clone(), certificate.run(api.ops.clone())));
         }
-        let raft = group.spawn(ended.clone()).map_err(StartError::Thread)?;
+        tasks.spawn(until(stop.clone(), auth.clone().apply_admin_resets(settings.data.clone())));
+        tasks.spawn(until(stop.clone(), redirect_clients(group.clone(), connections.clone())));
+        tasks.spawn(group.spawn(ended.clone()).map_err(StartError::Thread)?);
         // The ports open only after the applied Raft state was loaded. Otherwise lists could lack persistent instances.
         group.loaded().await;
         if group.is_removed() {
@@ -231,7 +253,7 @@ impl Server {
         let dns = open_ports(&mut tasks, &stop, listeners, &app, tls.as_ref(), dns);
         let grace = settings.shutdown_grace;
         let signals = Signals { stop, ended, loaded, left };
-        Ok(Self { addresses, dns, connections, auth, recorder, data, signals, tasks, group, raft, grace })
+        Ok(Self { addresses, dns, connections, auth, recorder, data, signals, tasks, group, grace })
     }
 
     /// The main address and the address for gRPC clients.
@@ -251,19 +273,29 @@ impl Server {
 
     /// Completes when the node is ready for clients. Before that, a node of a cluster loads the instances that other nodes
     /// know, and a new cluster creates its first admin.
-    pub async fn ready(&self) {
-        self.signals.loaded.cancelled().await;
-        self.auth.ready().await;
+    pub fn ready(&self) -> impl Future<Output = ()> + use<> {
+        let (loaded, auth, group) = (self.signals.loaded.clone(), self.auth.clone(), self.group.clone());
+        async move {
+            loaded.cancelled().await;
+            group.trusts_data().await;
+            auth.ready().await;
+        }
     }
 
-    /// Completes when the cluster turns out to be too new for this binary. The node must be stopped then.
-    pub async fn binary_too_old(&self) -> BinaryTooOld {
-        self.group.binary_too_old().await
-    }
-
-    /// Completes when this node was removed from the cluster.
-    pub async fn removed(&self) {
-        self.group.removed().await;
+    /// Completes when the node cannot go on. It must be stopped then.
+    pub async fn stop_cause(&mut self) -> StopCause {
+        loop {
+            tokio::select! {
+                error = self.group.binary_too_old() => return StopCause::BinaryTooOld(error),
+                () = self.group.removed() => return StopCause::Removed,
+                () = self.group.rolled_back() => return StopCause::RolledBack,
+                Some(ended) = self.tasks.join_next() => {
+                    if let Err(panic) = ended {
+                        return StopCause::TaskFailed(panic);
+                    }
+                }
+            }
+        }
     }
 
     /// Has these events recorded, and all that happened before.
@@ -292,11 +324,6 @@ impl Server {
         }
         self.signals.ended.cancel();
         while self.tasks.join_next().await.is_some() {}
-        let raft = self.raft;
-        let ended = tokio::task::spawn_blocking(move || raft.join()).await;
-        if !matches!(ended, Ok(Ok(()))) {
-            tracing::error!("the thread of raft ended with a panic");
-        }
     }
 }
 
@@ -369,6 +396,14 @@ fn auth_tasks(
     }
 }
 
+/// Sends the clients to other nodes whenever this node stops serving persistent data. They would keep old values otherwise.
+async fn redirect_clients(group: Arc<Group>, connections: Arc<Connections>) {
+    loop {
+        group.stopped_serving().await;
+        connections.reset_surplus(0, None);
+    }
+}
+
 async fn upkeep(ops: Arc<Ops>) {
     loop {
         ops.sample().await;
@@ -427,4 +462,27 @@ fn listen_all(host: IpAddr, port: u16) -> Result<([TcpListener; 2], TcpListener)
         }
     }
     Err(StartError::NoFreePorts)
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::{Args, FromArgMatches};
+
+    use super::{settings::RawSettings, *};
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn the_panic_of_a_background_task_stops_the_node() {
+        let data = tempfile::tempdir().expect("a directory");
+        let flags = ["roster", "--port", "0", "--data", data.path().to_str().expect("UTF-8")];
+        let flags = RawSettings::augment_args(clap::Command::new("roster")).get_matches_from(flags);
+        let settings = RawSettings::from_arg_matches(&flags).expect("flags").load(None).expect("settings");
+        let mut server = Server::start(&settings).await.expect("starts");
+        // Like the journal writer, this task does its work on another thread.
+        server
+            .tasks
+            .spawn(async { roster_runtime::propagate_panic(tokio::task::spawn_blocking(|| panic!("a bug")).await) });
+        let cause = server.stop_cause().await;
+        assert!(matches!(&cause, StopCause::TaskFailed(error) if error.to_string().contains("a bug")), "{cause:?}");
+        server.stop().await;
+    }
 }

@@ -8,22 +8,21 @@ use std::{
     process::Stdio,
 };
 
+use roster_chaos::flip_bit;
 use roster_process::free_ports;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::support::{
-    Cluster, DEADLINE, Launch, Node, Ports, WriteOutcome, all_show, eventually, group, leader, put, put_done, roster,
-    same_state, until, voters,
+    Cluster, DEADLINE, Launch, Node, Ports, WriteOutcome, all_show, config, eventually, group, leader,
+    publish_patiently, put, put_done, roster, run_command, same_state, until, voters,
 };
 
 /// Runs `roster cluster` and returns its output, or its error.
-fn run(arguments: &[&str]) -> Result<String, String> {
-    let output = roster().arg("cluster").args(arguments).output().expect("runs");
-    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
+pub fn run(arguments: &[&str]) -> Result<String, String> {
+    run_command(roster().arg("cluster").args(arguments))
 }
 
-fn path(path: &Path) -> &str {
+pub fn path(path: &Path) -> &str {
     path.to_str().expect("a text")
 }
 
@@ -130,4 +129,50 @@ async fn a_single_remaining_node_recovers_and_the_others_join_it() {
     all_show(&cluster.all(), "ledger", &Ports::from([1]), DEADLINE).await;
     put_done(&cluster.nodes[2], "ledger", 2, 1).await;
     same_state(&cluster.all(), DEADLINE).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_namespace_is_restored_into_the_running_cluster_after_a_preview() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let node = Node::start_in(dir.path().join("data"), None);
+    for name in ["changed&tenant=shop", "deleted&tenant=shop", "same&tenant=shop", "other"] {
+        publish_patiently(&node, name, "old").await;
+    }
+    let instance = "/nacos/v2/ns/instance?namespaceId=shop&serviceName=db&ip=127.0.0.9&port=1&ephemeral=false";
+    node.ok("POST", instance, "").await;
+    node.ok("PUT", &format!("{instance}&weight=7"), "").await;
+    let file = dir.path().join("backup");
+    assert!(!run(&["backup", path(&file), "--server", &node.address]).expect("copies").contains("warning"));
+    let contents = run(&["check-backup", path(&file)]).expect("is intact");
+    assert!(contents.contains("namespace shop: 3 configs, 1 persistent instances"), "{contents}");
+
+    for name in ["changed&tenant=shop", "added&tenant=shop", "other"] {
+        publish_patiently(&node, name, "new").await;
+    }
+    node.ok("DELETE", "/nacos/v1/cs/configs?group=g&dataId=deleted&tenant=shop", "").await;
+    node.ok("DELETE", instance, "").await;
+    let restore = ["restore-namespace", path(&file), "shop", "--server", &node.address];
+    let preview = run(&restore).expect("compares");
+    for line in [
+        "replace  config g:changed",
+        "create   config g:deleted",
+        "create   instance 127.0.0.9:1",
+        "4 of 5 values differ",
+    ] {
+        assert!(preview.contains(line), "{preview}");
+    }
+    assert_eq!(config(&node, "deleted&tenant=shop").await.0, 404, "a preview changes nothing");
+
+    run(&[&restore[..], &["--apply"]].concat()).expect("restores");
+    for (name, content) in
+        [("changed&tenant=shop", "old"), ("deleted&tenant=shop", "old"), ("added&tenant=shop", "new"), ("other", "new")]
+    {
+        assert_eq!(config(&node, name).await.1, content, "{name}");
+    }
+    assert_eq!(node.hosts("db&namespace=shop").await.expect("answers")[0]["weight"], 7.0);
+    assert!(run(&restore).expect("compares").contains("0 of 5 values differ"));
+
+    flip_bit(&file, fastrand::u64(..)).expect("a file");
+    run(&["check-backup", path(&file)]).expect_err("is damaged");
+    run(&restore).expect_err("is damaged");
 }

@@ -13,13 +13,13 @@ use crate::support::{
     Cluster, DEADLINE, Node, Ports, WriteOutcome, all_show, eventually, metric, put, read, roster, same_state, until,
 };
 
-fn create(dir: &Path, arguments: &[&str]) {
+pub fn create(dir: &Path, arguments: &[&str]) {
     let output = roster().arg("cert").args(arguments).arg("--dir").arg(dir).output().expect("runs");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }
 
 /// The directory that a user copies to the machine of this node.
-fn files_of(name: &str, all: &Path) -> String {
+pub fn files_of(name: &str, all: &Path) -> String {
     let dir = all.join(format!("for-{name}"));
     fs::create_dir(&dir).expect("created");
     for file in [&format!("{name}.pem"), &format!("{name}.key"), "ca.pem"] {

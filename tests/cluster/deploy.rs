@@ -129,6 +129,7 @@ fn labels() -> BTreeMap<String, BTreeSet<String>> {
         (names::MEMBERS, &["state"]),
         (names::DISTRO_STATES, &["result"]),
         (names::RAFT_PART, &["part"]),
+        (names::RAFT_PROBLEM, &["kind"]),
         (names::RAFT_INDEX, &["up_to"]),
         (names::RAFT_MEMBERS, &["votes"]),
         (names::PROPOSALS, &["result"]),
@@ -188,7 +189,15 @@ fn a_node_has_the_labels_and_values_that_alerts_use() {
         }
     }
     // These series exist from the start with all their values. Others appear with the first event.
-    let complete = [names::PHASE, names::MEMBERS, names::PUSHES, names::EXPIRED, names::RAFT_PART, names::RAFT_INDEX];
+    let complete = [
+        names::PHASE,
+        names::MEMBERS,
+        names::PUSHES,
+        names::EXPIRED,
+        names::RAFT_PART,
+        names::RAFT_INDEX,
+        names::RAFT_PROBLEM,
+    ];
     for (name, labels) in alert_expressions().iter().flat_map(|expression| metrics_of(expression)) {
         for (label, wanted) in labels.iter().filter(|_| complete.contains(&name.as_str())) {
             let there = &values[&(name.as_str(), label.as_str())];

@@ -2,17 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::support::{Cluster, DEADLINE, Node, roster, same_state, until};
-
-/// The exit code and the findings of the command.
-async fn doctor(node: &Node) -> (Option<i32>, Value) {
-    let mut command = roster();
-    command.args(["doctor", "--json", "--server", &node.address]);
-    let output = tokio::task::spawn_blocking(move || command.output()).await.expect("runs").expect("starts");
-    let answer = serde_json::from_slice::<Value>(&output.stdout);
-    let mut answer = answer.unwrap_or_else(|_| panic!("{}", String::from_utf8_lossy(&output.stderr)));
-    (output.status.code(), answer["findings"].take())
-}
+use crate::support::{Cluster, DEADLINE, Node, doctor, same_state, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn doctor_names_what_is_wrong_and_what_to_do() {

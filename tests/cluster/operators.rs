@@ -142,12 +142,7 @@ async fn a_refused_change_of_leader_says_why() {
 
     cluster.nodes[last].kill();
     let leader = &cluster.nodes[led];
-    until("the leader notices that it has no majority", DEADLINE, async || {
-        let group = ask(leader, "GET", "/roster/v1/cluster").await;
-        (group["raft"]["quorumAgo"].as_u64()? > 2_000).then_some(())
-    })
-    .await;
     let remove = format!("/roster/v1/cluster/members?address={dead}");
     let (status, answer) = leader.call("DELETE", &remove, "").await;
-    assert!(status == 503 && answer.contains("no leader is known"), "{status}: {answer}");
+    assert!(status == 503 && answer.contains("no living quorum"), "{status}: {answer}");
 }

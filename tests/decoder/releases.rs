@@ -66,9 +66,11 @@ fn raft_messages_are_those_of_all_releases() {
         newest_version: 2,
         allowed_version: 1,
         version: 1,
+        ..StatusAnswer::default()
     };
     let samples = [
-        AppendRequest { target, vote, previous: at(7), entries: entries.into(), committed: at(6) }.encode_to_vec(),
+        AppendRequest { target, vote, previous: at(7), entries: entries.into(), committed: at(6), acknowledged: None }
+            .encode_to_vec(),
         VoteRequest { target, vote, last: at(7), transfer: true, pre: true }.encode_to_vec(),
         ProposeRequest { target, commands: vec![command], patience: 900 }.encode_to_vec(),
         status.encode_to_vec(),

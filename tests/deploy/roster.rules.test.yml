@@ -33,25 +33,20 @@ tests:
         summary: b was restarted 4 times in 30 min
         description: Read the end of its log before each start, and check whether its memory limit is too low.
 
-# Nodes that applied the same log entries and have different states. Another node has only applied less.
+# One node has found that its data differs.
 - interval: 1m
   input_series:
-  - {series: 'roster_raft_state_hash{job="roster",instance="a"}', values: '7x15'}
-  - {series: 'roster_raft_state_hash{job="roster",instance="b"}', values: '8x15'}
-  - {series: 'roster_raft_index{job="roster",instance="a",up_to="applied"}', values: '5x15'}
-  - {series: 'roster_raft_index{job="roster",instance="b",up_to="applied"}', values: '5x15'}
-  - {series: 'roster_raft_state_hash{job="other",instance="a"}', values: '7x15'}
-  - {series: 'roster_raft_state_hash{job="other",instance="b"}', values: '8x15'}
-  - {series: 'roster_raft_index{job="other",instance="a",up_to="applied"}', values: '5x15'}
-  - {series: 'roster_raft_index{job="other",instance="b",up_to="applied"}', values: '4x15'}
+  - {series: 'roster_raft_problem{job="roster",instance="a",kind="diverged"}', values: '1x15'}
+  - {series: 'roster_raft_problem{job="roster",instance="b",kind="diverged"}', values: '0x15'}
+  - {series: 'roster_raft_problem{job="roster",instance="b",kind="quarantine"}', values: '1x15'}
   alert_rule_test:
   - eval_time: 15m
     alertname: RosterStatesDiffer
     exp_alerts:
-    - exp_labels: {severity: critical, job: roster}
+    - exp_labels: {severity: critical, job: roster, instance: a, kind: diverged}
       exp_annotations:
-        summary: nodes that applied the same log entries have different states
-        description: This is a bug. Keep the data directories and report it.
+        summary: the persistent data of a differs from that of other members
+        description: It does not serve this data. Keep its data directory. roster doctor says what to do.
 
 # One of three nodes is behind.
 - interval: 1m

@@ -255,13 +255,13 @@ async fn a_change_of_members_may_take_longer_than_other_requests() {
         settings.http_timeout = Some("200ms".parse().expect("a span"));
     })
     .await;
-    // This member accepts connections but does not answer. The node waits a second for it.
+    // This member accepts connections but does not answer. The node waits some seconds for it.
     let silent = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = format!("127.0.0.1:{}", silent.local_addr().expect("an address").port() - PEER_OFFSET);
     let request = HttpRequest::new("POST", "/roster/v1/cluster/members").json(&serde_json::json!({"address": address}));
     let answer = request.to(&node).await;
     let said = String::from_utf8_lossy(&answer.body);
     assert_eq!(answer.status, 503, "{said}");
-    assert!(said.contains("no answer in time"), "{said}");
+    assert!(said.contains("timed out"), "{said}");
     node.stop().await;
 }

@@ -333,6 +333,9 @@ pub struct ExamineRequest {
 pub struct ExamineAnswer {
     #[prost(message, repeated, tag = "1")]
     pub findings: ::prost::alloc::vec::Vec<Finding>,
+    /// The setting `auth` of the node. Empty in 0.1.0.
+    #[prost(string, tag = "2")]
+    pub auth: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Finding {

@@ -328,6 +328,63 @@ pub mod raft_client {
                 .insert(GrpcMethod::new("roster.raft.v1.Raft", "Change"));
             self.inner.unary(req, path, codec).await
         }
+        /// For a member whose store has failed: returns the next entries that the leader has applied. Waits a moment if there are none.
+        pub async fn fetch(
+            &mut self,
+            request: impl tonic::IntoRequest<
+                ::roster_wire::proto::roster::raft::v1::FetchRequest,
+            >,
+        ) -> std::result::Result<
+            tonic::Response<::roster_wire::proto::roster::raft::v1::FetchAnswer>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/roster.raft.v1.Raft/Fetch",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("roster.raft.v1.Raft", "Fetch"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// For a member whose store has failed: returns the applied state in the format of a snapshot's file. There is no head.
+        pub async fn download(
+            &mut self,
+            request: impl tonic::IntoRequest<
+                ::roster_wire::proto::roster::raft::v1::DownloadRequest,
+            >,
+        ) -> std::result::Result<
+            tonic::Response<
+                tonic::codec::Streaming<
+                    ::roster_wire::proto::roster::raft::v1::SnapshotPiece,
+                >,
+            >,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/roster.raft.v1.Raft/Download",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("roster.raft.v1.Raft", "Download"));
+            self.inner.server_streaming(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -428,6 +485,30 @@ pub mod raft_server {
             tonic::Response<::roster_wire::proto::roster::raft::v1::ChangeAnswer>,
             tonic::Status,
         >;
+        /// For a member whose store has failed: returns the next entries that the leader has applied. Waits a moment if there are none.
+        async fn fetch(
+            &self,
+            request: tonic::Request<::roster_wire::proto::roster::raft::v1::FetchRequest>,
+        ) -> std::result::Result<
+            tonic::Response<::roster_wire::proto::roster::raft::v1::FetchAnswer>,
+            tonic::Status,
+        >;
+        /// Server streaming response type for the Download method.
+        type DownloadStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<
+                    ::roster_wire::proto::roster::raft::v1::SnapshotPiece,
+                    tonic::Status,
+                >,
+            >
+            + std::marker::Send
+            + 'static;
+        /// For a member whose store has failed: returns the applied state in the format of a snapshot's file. There is no head.
+        async fn download(
+            &self,
+            request: tonic::Request<
+                ::roster_wire::proto::roster::raft::v1::DownloadRequest,
+            >,
+        ) -> std::result::Result<tonic::Response<Self::DownloadStream>, tonic::Status>;
     }
     /// On the cluster port, beside `roster.peer.v1.Peer`, behind the same header.
     #[derive(Debug)]
@@ -936,6 +1017,103 @@ pub mod raft_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/roster.raft.v1.Raft/Fetch" => {
+                    #[allow(non_camel_case_types)]
+                    struct FetchSvc<T: Raft>(pub Arc<T>);
+                    impl<
+                        T: Raft,
+                    > tonic::server::UnaryService<
+                        ::roster_wire::proto::roster::raft::v1::FetchRequest,
+                    > for FetchSvc<T> {
+                        type Response = ::roster_wire::proto::roster::raft::v1::FetchAnswer;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<
+                                ::roster_wire::proto::roster::raft::v1::FetchRequest,
+                            >,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Raft>::fetch(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = FetchSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/roster.raft.v1.Raft/Download" => {
+                    #[allow(non_camel_case_types)]
+                    struct DownloadSvc<T: Raft>(pub Arc<T>);
+                    impl<
+                        T: Raft,
+                    > tonic::server::ServerStreamingService<
+                        ::roster_wire::proto::roster::raft::v1::DownloadRequest,
+                    > for DownloadSvc<T> {
+                        type Response = ::roster_wire::proto::roster::raft::v1::SnapshotPiece;
+                        type ResponseStream = T::DownloadStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<
+                                ::roster_wire::proto::roster::raft::v1::DownloadRequest,
+                            >,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Raft>::download(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DownloadSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.server_streaming(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)

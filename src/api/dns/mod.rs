@@ -31,7 +31,7 @@ use fastrand::Rng;
 use metrics::{Counter, counter};
 pub use query::DnsTransport;
 pub use resolver::{QueryOutcome, ResolveContext, Resolver};
-use roster_runtime::{Runtime, metrics::names};
+use roster_runtime::{Runtime, metrics::names, propagate_panic};
 use roster_wire::peer::Phase;
 use serde::{Deserialize, Deserializer, de};
 use thiserror::Error;
@@ -129,7 +129,11 @@ async fn serve(tcp: TcpListener, udp: Vec<UdpSocket>, responder: Arc<Responder>,
         sockets.spawn(socket.serve(responder.clone(), ended.clone()));
     }
     listener.spawn(tcp::accept(tcp, responder));
-    stop.await;
+    tokio::select! {
+        () = stop => {}
+        Some(task) = sockets.join_next() => propagate_panic(task),
+        Some(task) = listener.join_next() => propagate_panic(task),
+    }
     ended.cancel();
     while sockets.join_next().await.is_some() {}
 }

@@ -128,7 +128,7 @@ async fn serve(api: Arc<Api>, route: &'static Route, request: Request) -> Respon
         Err(refusal) => return refusal,
     };
     if let Need::Read(Scope::Config | Scope::Configs) = route.operation.need()
-        && context.api.group.status().member.is_some_and(|member| member.is_led())
+        && context.api.group.has_leader()
     {
         // Behind a load balancer, tools read at another node what they have just written. Without a leader, this node answers alone.
         let _ = Box::pin(timeout(LEADER_WAIT, context.api.group.catch_up())).await;

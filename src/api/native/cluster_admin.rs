@@ -5,8 +5,11 @@ use axum::{
     http::{StatusCode, header},
     response::IntoResponse,
 };
-use roster_cluster::raft::{GroupError, MemberChange};
-use roster_model::HostPort;
+use base64::prelude::{BASE64_STANDARD, Engine};
+use roster_cluster::raft::{Backup, GroupError, MemberChange};
+use roster_model::{ChangedBy, HostPort};
+use roster_ops::configs::batch::{BatchError, BatchSender};
+use roster_wire::raft::decode;
 use serde::Deserialize;
 use serde_json::json;
 
@@ -59,15 +62,34 @@ pub(crate) async fn snapshot(context: &Context) -> ApiResult {
     Ok(json_response(&json!({"begun": true})))
 }
 
-/// `GET /roster/v1/cluster/backup`: returns the applied Raft state of this node as a snapshot file.
+/// `GET /roster/v1/cluster/backup`: streams the applied Raft state of this node as a snapshot file. If it may lack acknowledged
+/// changes, the header `Roster-Warning` says why.
 pub(crate) async fn backup(context: &Context) -> ApiResult {
-    let failed = |error: std::io::Error| ApiError(StatusCode::INTERNAL_SERVER_ERROR, error.to_string());
-    let file = tokio::fs::File::from_std(context.api.group.backup().await.map_err(no_backup)?);
-    let length = file.metadata().await.map_err(failed)?.len();
-    let headers =
-        [(header::CONTENT_TYPE, "application/octet-stream".to_owned()), (header::CONTENT_LENGTH, length.to_string())];
-    let body = Body::from_stream(tokio_util::io::ReaderStream::new(file));
-    Ok((headers, body).into_response())
+    let Backup { chunks, warning } = context.api.group.backup().await.map_err(no_backup)?;
+    let warning = warning.map(|why| [(Backup::WARNING_HEADER, why.replace(char::is_control, " "))]);
+    Ok(([(header::CONTENT_TYPE, "application/octet-stream")], warning, Body::from_stream(chunks)).into_response())
+}
+
+#[derive(Deserialize)]
+struct RestoreNamespaceBody {
+    namespace: String,
+    content: String,
+    #[serde(default)]
+    apply: bool,
+}
+
+/// `POST /roster/v1/cluster/restore`: compares values from a backup with the cluster, and with `apply` writes those that differ.
+pub(crate) async fn restore(context: &Context) -> ApiResult {
+    let RestoreNamespaceBody { namespace, content, apply } = context.body()?;
+    let values = decode(&BASE64_STANDARD.decode(content).map_err(bad_request)?).map_err(bad_request)?;
+    let by = ChangedBy { message: "restored from a backup".into(), ..context.principal.author() };
+    let sender = BatchSender { principal: context.principal.clone(), agent: context.caller.agent.as_str().into(), by };
+    let results =
+        context.api.restore_values(&sender, &namespace, values, apply).await.map_err(|error| match error {
+            BatchError::Group(error) => ApiError(error.status(), format!("the restore stopped at one value: {error}")),
+            other => bad_request(other),
+        })?;
+    Ok(json_response(&json!({"values": results})))
 }
 
 /// The error of a failed backup. The texts of [`GroupError`] are about changes and do not fit.

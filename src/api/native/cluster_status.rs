@@ -47,7 +47,7 @@ fn member(detail: MemberDetail) -> Value {
 }
 
 /// The Raft group. Most members are missing while this node is not part of it.
-fn raft_group(Status { part, why, member }: Status) -> Value {
+fn raft_group(Status { part, why, member, problems }: Status) -> Value {
     let voter = |KnownMember { id, address, node, votes, matched }| json!({"id": id, "address": address, "node": node.to_string(), "votes": votes, "matched": matched});
     let mut group = member.map_or(json!({}), |status| {
         json!({
@@ -70,6 +70,10 @@ fn raft_group(Status { part, why, member }: Status) -> Value {
         })
     });
     group["part"] = part.into();
+    if !problems.is_empty() {
+        group["problems"] =
+            problems.iter().map(|problem| json!({"kind": problem.kind(), "text": problem.to_string()})).collect();
+    }
     if !why.is_empty() {
         group["why"] = why.into();
     }

@@ -1,7 +1,7 @@
 //! The operations of Roster's own API, with their parameters.
 
 use roster_engine::acl::OperationId;
-use roster_model::limits::{CONFIG_BODY_BYTES, OPERATION_REQUEST_TIMEOUT, OPERATION_TIMEOUT};
+use roster_model::limits::{BATCH_TIMEOUT, CONFIG_BODY_BYTES, OPERATION_REQUEST_TIMEOUT, OPERATION_TIMEOUT};
 
 use crate::{
     http::{
@@ -69,6 +69,9 @@ const MESSAGE: Param = Param::text("message", "More time for the bank", "The rea
 const EXPECTED: Param =
     Param::text("expectedMd5", "", "Only if the content has this MD5. Empty: only if there is none.");
 const NODE: Param = Param::text("address", "127.0.0.1:1", "Main address of a node.");
+const BACKUP_VALUES: Param =
+    Param::text("content", "kA==", "Values of a backup: a MessagePack list in Base64.").required();
+const APPLY: Param = Param::boolean("apply", "false", "Write the values. Default: only compare them.");
 const HERE: Param = Param::boolean("here", "true", "Ask no other nodes.");
 const RECORDED: Param = Param::boolean("recorded", "true", "Also look at the events of the last hour.");
 const USER: Param = Param::text("user", "bob", "Name of a user.");
@@ -143,6 +146,8 @@ routes! {
     Post "/cluster/snapshot" WriteSnapshot cluster_admin::snapshot, [], while_loading: true, timeout: OPERATION_REQUEST_TIMEOUT;
     Get "/cluster/backup" DownloadBackup cluster_admin::backup, [], while_loading: true, timeout: OPERATION_REQUEST_TIMEOUT,
         content_type: "application/octet-stream";
+    Post "/cluster/restore" RestoreNamespace cluster_admin::restore, [NAMESPACE.required(), BACKUP_VALUES, APPLY],
+        body_bytes: CONFIG_BODY_BYTES, timeout: BATCH_TIMEOUT;
     Get "/origins" ListOrigins origins::list, [origins::CLIENTS];
     Post "/migration/check" CheckMigration origins::check, origins::MIGRATION, timeout: origins::CHECK_TIMEOUT;
     Post "/migration/start" StartMigration origins::start, origins::MIGRATION, timeout: OPERATION_REQUEST_TIMEOUT;

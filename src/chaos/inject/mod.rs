@@ -4,6 +4,7 @@
 //! really happened.
 
 mod clients;
+mod files;
 mod network;
 mod processes;
 mod releases;
@@ -18,7 +19,7 @@ use super::{
     nodes::{ChaosCluster, Release},
     shim::ShimFault,
 };
-use crate::{client::ServerEndpoint, random::SeededRng};
+use crate::{client::ServerEndpoint, fault::FaultGroup, proxy::LinkCondition, random::SeededRng};
 
 /// Injects one fault after the other.
 pub(crate) struct Injector {
@@ -38,7 +39,9 @@ impl Injector {
     /// Chooses where a fault happens. Any change to the numbers that are drawn here changes the faults of all seeds.
     pub(crate) async fn draw(&mut self, kind: FaultKind) -> Result<TargetedFault> {
         let node = match kind {
-            FaultKind::KillFollower | FaultKind::SlowRestart => self.led(false).await?,
+            FaultKind::KillFollower | FaultKind::DamagedFile | FaultKind::RolledBackDisk | FaultKind::SlowRestart => {
+                self.led(false).await?
+            }
             FaultKind::KillLeader | FaultKind::CutOffLeader => self.led(true).await?,
             FaultKind::KillMajority
             | FaultKind::KillAll
@@ -51,7 +54,7 @@ impl Injector {
             | FaultKind::FailingSync => self.any(),
             FaultKind::ClockJump => return self.draw_jump().await,
             FaultKind::CutOff | FaultKind::Halves | FaultKind::OneWay | FaultKind::SlowLink => self.any_running(),
-            FaultKind::Delay | FaultKind::Loss => 0,
+            FaultKind::Delay | FaultKind::BandwidthLimit | FaultKind::Loss => 0,
             FaultKind::ConnectionStorm | FaultKind::SlowSubscriber | FaultKind::HostileClient => self.any_ready().await,
         };
         Ok(TargetedFault { kind, node, jump: 0 })
@@ -66,6 +69,10 @@ impl Injector {
     }
 
     pub(crate) async fn inject(&mut self, fault: TargetedFault) -> Result<()> {
+        let nodes = self.nodes.clone();
+        // No quorum survives a disk that lies while other voters are away, so these faults take turns.
+        let takes_turn = fault.kind.group() == FaultGroup::Network || fault.kind.changes_files();
+        let _turn = if takes_turn { Some(nodes.network_turn.acquire().await?) } else { None };
         let from = self.journal.seconds();
         let done = self.do_it(fault).await;
         let until = self.journal.seconds();
@@ -93,6 +100,9 @@ impl Injector {
             FaultKind::FullDisk => self.break_disk(node, ShimFault::Full).await,
             FaultKind::FailingSync => self.break_disk(node, ShimFault::Sync).await,
             FaultKind::CutOff | FaultKind::CutOffLeader => Ok(self.degrade(name(node), &around, network::CUT).await),
+            FaultKind::DamagedFile => self.damage_file(node).await,
+            FaultKind::RolledBackDisk => self.roll_back_disk(node).await,
+            FaultKind::BandwidthLimit => Ok(self.degrade("all".into(), &|_, _| true, LinkCondition::NARROW).await),
             FaultKind::Halves => Ok(self.halves(node).await),
             FaultKind::OneWay => Ok(self.degrade(name(node), &|from, _| from == node, network::CUT).await),
             FaultKind::Delay => Ok(self.degrade("all".into(), &|_, _| true, network::DELAY).await),

@@ -19,7 +19,7 @@ const JUMPED: Duration = Duration::from_secs(6);
 /// How long a node may take to notice its broken disk, and how long the disk stays broken.
 const NOTICED: Duration = Duration::from_secs(20);
 const BROKEN: Duration = Duration::from_secs(3);
-const LOOK: Duration = Duration::from_millis(100);
+pub(super) const LOOK: Duration = Duration::from_millis(100);
 
 impl Injector {
     pub(super) async fn kill_some(&mut self, first: usize, count: usize) -> Result<Injection> {
@@ -68,12 +68,15 @@ impl Injector {
         self.nodes.all[node].empty()?;
         self.nodes.launch(node)?;
         self.nodes.ready(node).await?;
+        Ok(Injection { target: name(node), evidence: Some(self.rejoined(node, before).await?) })
+    }
+
+    /// Waits until a node votes as another member than `before`, and returns that as evidence.
+    pub(super) async fn rejoined(&self, node: usize, before: u64) -> Result<String> {
         let until = Instant::now() + READY;
         loop {
-            let now = self.member(node).await;
-            if now.as_ref().is_some_and(|now| *now != before) {
-                let evidence = format!("member {before} came back as the new member {}", now.unwrap_or_default());
-                return Ok(Injection { target: name(node), evidence: Some(evidence) });
+            if let Some(now) = self.member(node).await.filter(|now| *now != before) {
+                return Ok(format!("member {before} came back as the new member {now}"));
             }
             ensure!(Instant::now() < until, "{} did not become a member again within {READY:?}", name(node));
             sleep(LOOK).await;
@@ -112,7 +115,7 @@ impl Injector {
     }
 
     /// The Raft id of a node if it is a voter.
-    async fn member(&self, node: usize) -> Option<u64> {
+    pub(super) async fn member(&self, node: usize) -> Option<u64> {
         let cluster = self.nodes.cluster(node).await?;
         let raft = &cluster["raft"];
         let votes =

@@ -6,7 +6,7 @@ use std::{
     io::{self, IoSlice},
     net::SocketAddr,
     pin::Pin,
-    sync::Arc,
+    sync::{Arc, atomic::Ordering::Relaxed},
     task::{Context, Poll},
 };
 
@@ -18,7 +18,7 @@ use tokio::{
 };
 use tonic::transport::server::Connected;
 
-use crate::peer::{HandshakeError, Peers, handshake::RemoteNode, link::PATIENCE, tls::PeerStream};
+use crate::peer::{HANDSHAKE_TIMEOUT, HandshakeError, Peers, handshake::RemoteNode, tls::PeerStream};
 
 /// The most handshakes at the same time.
 const HANDSHAKES: usize = 1_024;
@@ -60,7 +60,7 @@ impl Peers {
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
-        match timeout(PATIENCE, self.credentials.as_listener(socket)).await.ok()? {
+        match timeout(HANDSHAKE_TIMEOUT, self.credentials.as_listener(socket)).await.ok()? {
             Ok((socket, caller)) => Some(Authenticated { socket, caller }),
             // For example a probe that only opens a connection.
             Err(HandshakeError::Ended(_)) => None,
@@ -90,7 +90,10 @@ impl<S> Connected for Authenticated<S> {
 
 impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for Authenticated<S> {
     fn poll_read(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.socket).poll_read(context, bytes)
+        let before = bytes.filled().len();
+        let result = Pin::new(&mut self.socket).poll_read(context, bytes);
+        self.caller.received.fetch_add(bytes.filled().len() - before, Relaxed);
+        result
     }
 }
 

@@ -7,7 +7,11 @@
 //! - A proof is only valid on its own connection, from its own side, and together with both unchanged `Hello`s.
 //! - A node that accepts a connection proves nothing until the caller has proved that it knows the secret.
 
-use std::{io, ops::RangeInclusive, sync::Arc};
+use std::{
+    io,
+    ops::RangeInclusive,
+    sync::{Arc, atomic::AtomicUsize},
+};
 
 use bytes::Bytes;
 use compact_str::CompactString;
@@ -22,13 +26,14 @@ use roster_wire::{
 };
 use thiserror::Error;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
+use tokio_io_timeout::TimeoutStream;
 use tokio_rustls::rustls;
 use tokio_util::either::Either;
 use tonic::{Code, Status};
 
 use crate::peer::{
-    PeerSecret, PeerSettings,
-    tls::{PeerStream, PeerTls, PeerTlsError, check_caller},
+    IDLE_TIMEOUT, PeerSecret, PeerSettings,
+    tls::{PeerSocket, PeerStream, PeerTls, PeerTlsError, check_caller},
 };
 
 /// The most bytes of a step. HTTP and TLS begin with bytes that would be a greater length, so they are refused at once.
@@ -121,6 +126,8 @@ impl HandshakeError {
 pub struct RemoteNode {
     pub(super) life: Incarnation,
     pub(super) address: CompactString,
+    /// The bytes that have arrived on the connection, if the other node opened it.
+    pub(super) received: Arc<AtomicUsize>,
 }
 
 /// How this node identifies itself, and what other nodes must know.
@@ -194,7 +201,7 @@ impl NodeCredentials {
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
-        let socket = peekable(socket);
+        let socket = peer_socket(socket);
         let mut socket = match &method.tls {
             None => Either::Left(socket),
             Some(tls) => Either::Right(Box::new(tls.call(socket).await?)),
@@ -215,7 +222,7 @@ impl NodeCredentials {
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
-        let mut socket = peekable(socket);
+        let mut socket = peer_socket(socket);
         let is_tls = socket.fill_buf().await?.first().is_some_and(|byte| TLS_RECORDS.contains(&u16::from(*byte)));
         // Without a matching method the handshake fails, and says why.
         let method = self.methods.iter().find(|method| method.tls.is_some() == is_tls).unwrap_or(&self.methods[0]);
@@ -279,7 +286,7 @@ impl NodeCredentials {
         if life.node == self.this.node {
             return Err(HandshakeError::OwnId(life.node));
         }
-        Ok(RemoteNode { life, address: hello.address.into() })
+        Ok(RemoteNode { life, address: hello.address.into(), received: Arc::default() })
     }
 }
 
@@ -294,9 +301,13 @@ impl AuthenticationMethod {
     }
 }
 
-/// The first byte tells whether a caller uses TLS. Longer reads pass by the buffer.
-fn peekable<S: AsyncRead>(socket: S) -> BufReader<S> {
-    BufReader::with_capacity(1, socket)
+fn peer_socket<S: AsyncRead + AsyncWrite>(socket: S) -> PeerSocket<S> {
+    let mut socket = TimeoutStream::new(socket);
+    socket.set_read_timeout(Some(IDLE_TIMEOUT));
+    // HTTP/2 stops reading while it cannot write.
+    socket.set_write_timeout(Some(IDLE_TIMEOUT));
+    // The first byte tells whether a caller uses TLS. Longer reads pass by the buffer.
+    BufReader::with_capacity(1, Box::pin(socket))
 }
 
 async fn send(socket: &mut (impl AsyncWrite + Unpin), step: Step) -> Result<(), HandshakeError> {

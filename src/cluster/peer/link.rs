@@ -1,6 +1,12 @@
 //! The stream to one member: connects, keeps the stream, and reconnects when it ends.
 
-use std::{error::Error, iter, time::Duration};
+use std::{
+    error::Error,
+    iter,
+    pin::pin,
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
+    time::Duration,
+};
 
 use compact_str::CompactString;
 use parking_lot::Mutex;
@@ -21,12 +27,12 @@ use tonic::{
 use tower::BoxError;
 
 use crate::peer::{
-    Core, HandshakeError, KEEPALIVE, KEEPALIVE_PATIENCE, STREAM_WINDOW, TRANSPORT_WINDOW,
+    Core, HANDSHAKE_TIMEOUT, HandshakeError, KEEPALIVE, PING_TIMEOUT, STREAM_WINDOW, TRANSPORT_WINDOW,
     logged_once::LoggedOnce,
     outgoing::{Queue, queue},
 };
 
-/// How long connecting and checking the other node may take.
+/// How long opening a TCP connection may take. After this time the node also stops waiting for a stream that is not open yet.
 pub(super) const PATIENCE: Duration = Duration::from_secs(2);
 /// Pause before the first retry. It doubles up to the longest, and starts anew after a stream that lasted.
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
@@ -46,6 +52,9 @@ pub(super) enum LinkError {
     /// The member answered with an error.
     #[error("says: {0}")]
     Said(String),
+    /// The member refuses the handshake of this node.
+    #[error("refuses this node: {0}")]
+    Refuses(String),
     /// This node refuses to talk to the member.
     #[error("is refused: {0}")]
     Refused(HandshakeError),
@@ -60,7 +69,7 @@ pub(super) enum LinkError {
 impl From<BoxError> for LinkError {
     fn from(error: BoxError) -> Self {
         match error.downcast_ref::<HandshakeError>() {
-            Some(HandshakeError::Told(why)) => Self::Said(why.clone()),
+            Some(HandshakeError::Told(why)) => Self::Refuses(why.clone()),
             Some(HandshakeError::Ended(_)) | None => {
                 // The text of a transport error says nothing. The reason is the last error of the chain.
                 let causes = iter::successors(Some(&*error as &(dyn Error + 'static)), |&error| error.source());
@@ -90,6 +99,10 @@ pub(super) struct PeerLink {
     /// Notified when the member connects to this node. Then it is up and can be dialled at once.
     called: Notify,
     logged: LoggedOnce,
+    /// Why the last handshake failed, if one side refused the other.
+    pub(super) refusal: Mutex<Option<String>>,
+    /// Whether the node there belongs to another Raft group.
+    pub(super) is_foreign: AtomicBool,
 }
 
 /// An open stream.
@@ -112,7 +125,16 @@ impl Drop for DownOnDrop<'_> {
 impl PeerLink {
     pub(super) fn new(address: CompactString, endpoint: Endpoint) -> Self {
         let (known, up) = (Mutex::default(), Mutex::default());
-        Self { address, endpoint, known, up, called: Notify::new(), logged: LoggedOnce::default() }
+        Self {
+            address,
+            endpoint,
+            known,
+            up,
+            called: Notify::new(),
+            logged: LoggedOnce::default(),
+            refusal: Mutex::default(),
+            is_foreign: AtomicBool::new(false),
+        }
     }
 
     /// Removes the member from the metrics.
@@ -166,17 +188,29 @@ impl PeerLink {
         let mut pause = FIRST_PAUSE;
         loop {
             let began = Instant::now();
-            let error = match timeout(PATIENCE, dial()).await {
+            let mut dialing = pin!(timeout(HANDSHAKE_TIMEOUT, dial()));
+            let dialed = match timeout(PATIENCE, &mut dialing).await {
+                Ok(dialed) => dialed,
+                Err(_) => {
+                    // The member may be paused, or the link slow. A new attempt would be just as slow, so this one goes on.
+                    feed_node(core, Input::Unlinked { address: self.address.clone(), vacant: false });
+                    dialing.await
+                }
+            };
+            let was_open = matches!(dialed, Ok(Ok(_)));
+            let error = match dialed {
                 Ok(Ok((peer, client))) => self.hold(core, peer, client).await,
                 Ok(Err(error)) => error,
                 Err(_) => LinkError::Silent,
             };
-            let vacant = matches!(error, LinkError::Unreachable { vacant: true, .. });
+            *self.refusal.lock() =
+                matches!(error, LinkError::Refused(_) | LinkError::Refuses(_)).then(|| error.to_string());
+            let vacant = self.is_foreign.load(Relaxed) || matches!(error, LinkError::Unreachable { vacant: true, .. });
             feed_node(core, Input::Unlinked { address: self.address.clone(), vacant });
             if self.logged.is_new(&error.to_string()) {
                 tracing::warn!(peer = %self.address, "member {error}");
             }
-            if began.elapsed() > PATIENCE + LONGEST_PAUSE {
+            if began.elapsed() > PATIENCE + LONGEST_PAUSE && was_open {
                 self.logged.forget();
                 pause = FIRST_PAUSE;
             }
@@ -191,6 +225,7 @@ impl PeerLink {
         let cut = CancellationToken::new();
         let (queue, outgoing) = queue(cut.clone());
         *self.known.lock() = Some(peer);
+        *self.refusal.lock() = None;
         // Before `Input::Linked`, because the node may answer it with messages.
         *self.up.lock() = Some(OpenStream { peer, queue, client: client.clone() });
         let _down = DownOnDrop(self);
@@ -217,9 +252,9 @@ pub(super) fn feed_node(core: &dyn Core, input: Input) {
 /// Creates an endpoint for `host:port`.
 pub(super) fn endpoint(target: &str) -> Result<Endpoint, tonic::transport::Error> {
     Ok(Endpoint::from_shared(format!("http://{target}"))?
-        .connect_timeout(PATIENCE)
+        .connect_timeout(HANDSHAKE_TIMEOUT)
         .http2_keep_alive_interval(KEEPALIVE)
-        .keep_alive_timeout(KEEPALIVE_PATIENCE)
+        .keep_alive_timeout(PING_TIMEOUT)
         .keep_alive_while_idle(true)
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(TRANSPORT_WINDOW))

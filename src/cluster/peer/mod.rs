@@ -47,12 +47,19 @@ pub const MESSAGE_BYTES: usize = 64 * 1024 * 1024;
 /// How long a forwarded write may take, unless the caller sets another time.
 pub const FORWARD_DEADLINE: Duration = Duration::from_millis(1_500);
 
-/// How often a silent connection is probed, and how long the answer may take.
+/// How often a silent connection gets a ping.
 const KEEPALIVE: Duration = Duration::from_secs(2);
-const KEEPALIVE_PATIENCE: Duration = Duration::from_secs(4);
-/// The most unread bytes of a stream, and of a connection.
-const STREAM_WINDOW: u32 = 1024 * 1024;
-const TRANSPORT_WINDOW: u32 = 4 * 1024 * 1024;
+/// A connection is dead if no byte has arrived for this long.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(6);
+/// The timeout of a ping must not end a connection: on a slow link the ping waits behind other bytes.
+const PING_TIMEOUT: Duration = Duration::from_secs(3_600);
+/// How long a new connection may take until it can be used. With TLS that is five round trips.
+pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The most bytes in flight on a stream, and on a connection. On a slow link they fill its queue, and the heartbeats of all
+/// connections wait behind them. Small windows also make the receiver answer often, so the sender sees the progress (decision 59).
+const STREAM_WINDOW: u32 = 64 * 1024;
+const TRANSPORT_WINDOW: u32 = 2 * STREAM_WINDOW;
 
 /// The settings for connections between nodes.
 #[derive(Clone, Debug, Default)]

@@ -22,8 +22,8 @@ use tokio_util::sync::CancellationToken;
 
 use crate::peer::MESSAGE_BYTES;
 
-/// The most messages in the queue.
-const MESSAGES: usize = 64;
+/// The most messages in the queue. On a slow link, the heartbeats of several minutes may wait behind one large batch.
+const MESSAGES: usize = 1_024;
 /// Approximate limit of the bytes in the queue. An empty queue takes a message of any size.
 const BYTES: usize = 2 * MESSAGE_BYTES;
 

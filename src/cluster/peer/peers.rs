@@ -4,7 +4,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     future::ready,
     io,
-    sync::Arc,
+    sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
 
@@ -14,12 +14,12 @@ use parking_lot::Mutex;
 use roster_engine::node::{Input, Write};
 use roster_model::{Incarnation, NodeId};
 use roster_net::grpc::peer_client::PeerClient;
-use roster_runtime::{LogLimit, metrics::names};
+use roster_runtime::{LogLimit, metrics::names, propagate_panic};
 use roster_wire::{peer::Message, proto::peer::AuthorizeRequest};
 use thiserror::Error;
 use tokio::{
     sync::watch,
-    task::{AbortHandle, JoinError, JoinSet},
+    task::{AbortHandle, JoinSet},
     time::timeout,
 };
 use tonic::{Code, Request, transport::Endpoint};
@@ -129,6 +129,18 @@ impl Peers {
         self.links.borrow().clone()
     }
 
+    /// The members whose handshake with this node fails: the main address, and the reason as a text that follows the address.
+    pub fn failed_handshakes(&self) -> Vec<(CompactString, String)> {
+        self.links().iter().filter_map(|link| Some((link.address.clone(), link.refusal.lock().clone()?))).collect()
+    }
+
+    /// Notes at which addresses a node of another Raft group answers. No member runs there, so a starting node does not wait for one.
+    pub(crate) fn set_foreign(&self, addresses: &BTreeSet<CompactString>) {
+        for link in self.links().iter() {
+            link.is_foreign.store(addresses.contains(&link.address), Relaxed);
+        }
+    }
+
     /// Is notified when the members change.
     pub(super) fn changes(&self) -> watch::Receiver<PeerLinks> {
         self.links.subscribe()
@@ -149,7 +161,7 @@ impl Peers {
                 // events mixed.
                 while gone.iter().any(|(_, task)| !task.is_finished()) {
                     let ended = tasks.join_next().await;
-                    ended.into_iter().for_each(log_panic);
+                    ended.into_iter().for_each(propagate_panic);
                 }
                 gone.iter().for_each(|(link, _)| link.forget());
                 for link in links.iter() {
@@ -164,7 +176,7 @@ impl Peers {
                         // This fails only without a sender, and `self` holds it.
                         let Ok(()) = changed else { return };
                     }
-                    Some(ended) = tasks.join_next() => log_panic(ended),
+                    Some(ended) = tasks.join_next() => propagate_panic(ended),
                 }
             }
         })
@@ -249,13 +261,6 @@ impl Peers {
             return Err(LinkError::SameNode(other.address.clone()));
         }
         Ok((peer, client))
-    }
-}
-
-/// Logs the panic of a task.
-fn log_panic(ended: Result<(), JoinError>) {
-    if let Some(panic) = ended.err().filter(JoinError::is_panic) {
-        tracing::error!(%panic, "the task that connects to a member failed; the member is not dialled any more");
     }
 }
 

@@ -1,6 +1,13 @@
 //! The server on the cluster port: receives the streams of the other members, and the writes that they forward.
 
-use std::{collections::BTreeMap, fmt::Display, io, net::SocketAddr, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    fmt::Display,
+    io,
+    net::SocketAddr,
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
 
 use futures_util::{Stream, future::BoxFuture};
 use parking_lot::Mutex;
@@ -13,7 +20,7 @@ use roster_wire::{peer::decode, proto::peer as proto};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::{TcpListener, TcpStream},
-    time::timeout,
+    time::{MissedTickBehavior, interval, timeout},
 };
 use tokio_stream::StreamExt;
 use tokio_util::sync::CancellationToken;
@@ -24,15 +31,19 @@ use tonic::{
 };
 
 use crate::peer::{
-    HandshakeError, KEEPALIVE, KEEPALIVE_PATIENCE, MESSAGE_BYTES, Peers, STREAM_WINDOW, TRANSPORT_WINDOW, authenticate,
+    HandshakeError, KEEPALIVE, MESSAGE_BYTES, PING_TIMEOUT, Peers, STREAM_WINDOW, TRANSPORT_WINDOW, authenticate,
     forward::{decode_write, encode_answer},
     handshake::RemoteNode,
+    link::feed_node,
     logged_once::LoggedOnce,
     outgoing::dropped,
 };
 
 /// The most calls at the same time on one connection: the stream and forwarded writes.
 const CALLS: u32 = 1_024;
+/// A member is alive if so many bytes of an unfinished message arrive in this interval. Pings alone are fewer.
+const PROGRESS_BYTES: usize = 512;
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 /// How long open calls may take to end when this node stops.
 const LINGER: Duration = Duration::from_secs(1);
 
@@ -74,7 +85,7 @@ where
     let service = PeerServer::new(calls).max_decoding_message_size(MESSAGE_BYTES);
     let serving = Server::builder()
         .http2_keepalive_interval(Some(KEEPALIVE))
-        .http2_keepalive_timeout(Some(KEEPALIVE_PATIENCE))
+        .http2_keepalive_timeout(Some(PING_TIMEOUT))
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(TRANSPORT_WINDOW)
         .max_concurrent_streams(CALLS)
@@ -132,6 +143,8 @@ impl Peer for PeerService {
         // The caller may have been removed since the gate accepted it.
         changes.mark_changed();
         let mut frames = request.into_inner();
+        let mut checks = interval(PROGRESS_INTERVAL);
+        checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             let frame = tokio::select! {
                 biased;
@@ -144,8 +157,16 @@ impl Peer for PeerService {
                     continue;
                 }
                 frame = frames.message() => frame?,
+                _ = checks.tick() => {
+                    if caller.received.swap(0, Relaxed) >= PROGRESS_BYTES {
+                        let input = Input::Receiving { address: caller.address.clone(), from: caller.life };
+                        feed_node(&*self.peers.core, input);
+                    }
+                    continue;
+                }
             };
             let Some(frame) = frame else { return Ok(Response::new(proto::LinkEnd {})) };
+            caller.received.store(0, Relaxed);
             self.take(&caller, frame);
         }
     }

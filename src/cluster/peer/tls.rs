@@ -1,11 +1,12 @@
 //! TLS between nodes. Both sides need a certificate for nodes from the CA of the cluster.
 
-use std::sync::Arc;
+use std::{pin::Pin, sync::Arc};
 
 use parking_lot::RwLock;
 use roster_net::tls::{NODE_NAME, NodeCertificateError, TlsCredentials, is_node};
 use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncWrite, BufReader};
+use tokio_io_timeout::TimeoutStream;
 use tokio_rustls::{
     TlsAcceptor, TlsConnector, TlsStream,
     rustls::{CertificateError, ClientConfig, Error, ServerConfig, pki_types::ServerName},
@@ -15,7 +16,10 @@ use tokio_util::either::Either;
 use crate::peer::HandshakeError;
 
 /// A connection between two nodes, with or without TLS.
-pub(super) type PeerStream<S> = Either<BufReader<S>, Box<TlsStream<BufReader<S>>>>;
+pub(super) type PeerStream<S> = Either<PeerSocket<S>, Box<TlsStream<PeerSocket<S>>>>;
+
+/// A socket whose first byte can be peeked at, and which fails when it carries no bytes for long.
+pub(super) type PeerSocket<S> = BufReader<Pin<Box<TimeoutStream<S>>>>;
 
 /// Why two nodes cannot use TLS with each other.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]

@@ -7,13 +7,16 @@
 use std::io;
 
 use openraft::EntryPayload;
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use roster_engine::state_machine::{Pair, State};
 use roster_model::{ClusterVersion, CommittedChange, Outcome, Proposal, ProposalId};
 use roster_wire::raft::decode_command;
 use tokio::sync::watch;
 
-use crate::raft::types::{Entry, LogId, RaftMembership, SnapshotMeta, StoredMembership};
+use crate::raft::{
+    checkpoint::{Checkpoint, CheckpointHistory},
+    types::{Entry, LogId, RaftMembership, SnapshotMeta, StoredMembership},
+};
 
 /// The state after a certain log entry.
 #[derive(Clone, Debug, Default)]
@@ -83,6 +86,10 @@ impl AppliedState {
         effects.answers.push(answer);
     }
 
+    fn checkpoint(&self) -> Checkpoint {
+        Checkpoint { last: self.meta.last_log_id, hash: self.state.hash() }
+    }
+
     pub(super) fn index(&self) -> u64 {
         self.meta.last_log_id.map_or(0, |last| last.index)
     }
@@ -96,12 +103,24 @@ pub struct SharedAppliedState {
     /// Index of the last log entry whose changes the registry shows. 0 before the first.
     shown: watch::Sender<u64>,
     version: watch::Sender<ClusterVersion>,
+    history: Mutex<CheckpointHistory>,
 }
 
 impl SharedAppliedState {
     pub(super) fn new(state: AppliedState) -> Self {
         let (shown, version) = (watch::Sender::new(state.index()), watch::Sender::new(state.state.version()));
-        Self { current: RwLock::new(state), shown, version }
+        let history = Mutex::new(CheckpointHistory::new(state.checkpoint()));
+        Self { current: RwLock::new(state), shown, version, history }
+    }
+
+    /// The last applied entry, and the hash of the state.
+    pub(super) fn checkpoint(&self) -> Checkpoint {
+        self.history.lock().newest()
+    }
+
+    /// Whether a member with this checkpoint certainly has other data than this one.
+    pub(super) fn contradicts(&self, other: Checkpoint) -> bool {
+        self.history.lock().contradicts(other)
     }
 
     /// The cluster version that this node has applied.
@@ -145,7 +164,10 @@ impl SharedAppliedState {
         let mut effects = Effects::default();
         let meta = {
             let mut current = self.current.write();
-            entries.into_iter().for_each(|entry| current.apply(entry, &mut effects));
+            for entry in entries {
+                current.apply(entry, &mut effects);
+                self.history.lock().push(current.checkpoint());
+            }
             self.announce_version(&current.state);
             current.meta.clone()
         };
@@ -154,12 +176,16 @@ impl SharedAppliedState {
         (effects.pairs, meta, effects.answers)
     }
 
-    /// Replaces the whole state. `show` must return once the registry shows the new one.
-    pub(super) fn replace(&self, state: AppliedState, show: impl FnOnce()) {
+    /// Replaces the whole state, which may take seconds. `show` gets the differences, and must return once the registry shows them.
+    pub(super) fn replace(&self, state: AppliedState, show: impl FnOnce(Vec<CommittedChange>)) {
+        // This clone frees the old state, so that does not happen under the lock.
+        let old = self.current();
+        let changes = old.state.differences(&state.state);
+        *self.history.lock() = CheckpointHistory::new(state.checkpoint());
         let index = state.index();
         self.announce_version(&state.state);
         *self.current.write() = state;
-        show();
+        show(changes);
         self.shown.send_replace(index);
     }
 }

@@ -10,6 +10,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use compact_str::CompactString;
+use futures_util::future::join_all;
 use openraft::errors::{InitializeError, RaftError};
 use roster_model::{ClusterVersion, NodeId, limits::OPERATION_TIMEOUT};
 use roster_net::is_refused;
@@ -18,47 +19,62 @@ use roster_wire::{
     peer::decode_node,
     proto::{raft as proto, raft::change_answer},
 };
-use tokio::{
-    task::JoinSet,
-    time::{Instant, sleep, timeout, timeout_at},
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+use crate::{
+    peer::HANDSHAKE_TIMEOUT,
+    raft::{
+        blocking::off_thread,
+        checkpoint::Checkpoint,
+        group::{Group, Participation, RunningRaft, STARTING},
+        identity::MemberIdentity,
+        membership::{ANSWER_MARGIN, MemberChangeError},
+        types::RaftMember,
+    },
 };
 
-use crate::raft::{
-    blocking::off_thread,
-    group::{Group, Participation, RunningRaft, STARTING},
-    identity::MemberIdentity,
-    membership::{ANSWER_MARGIN, MemberChangeError},
-    network::MemberClient,
-    types::RaftMember,
-};
-
-/// Timeout of a status request.
-const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 /// Pause before the first retry. It doubles up to the longest.
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
-/// How often a member asks the others whether they removed it.
-const REMOVAL_CHECK: Duration = Duration::from_secs(2);
 
 /// What another node says of itself.
 pub(super) struct NodeStatus {
     pub(super) address: CompactString,
     /// None if it belongs to no group.
-    identity: Option<MemberIdentity>,
+    pub(super) identity: Option<MemberIdentity>,
     pub(super) has_data: bool,
     /// The nodes that it is to bootstrap a group with.
     initial_members: Vec<String>,
     /// Main address of the leader. Empty if the node knows none.
-    leader: String,
+    pub(super) leader: String,
+    /// Whether it has lost contact with that leader, or as the leader with a majority.
+    pub(super) is_leaderless: bool,
     pub(super) disk_id: NodeId,
     /// Ids of the members, and the index of the log entry that set them.
-    members: Vec<u64>,
-    members_at: u64,
+    pub(super) members: Vec<u64>,
+    pub(super) members_at: u64,
+    /// The main addresses of these members.
+    pub(super) addresses: Vec<String>,
     /// The newest cluster version that it understands, and the newest that its operator also allows.
     pub(super) newest_version: ClusterVersion,
     pub(super) allowed_version: ClusterVersion,
     /// The cluster version that it has applied.
-    version: ClusterVersion,
+    pub(super) version: ClusterVersion,
+    /// Its applied state, and whether its history contradicts the checkpoint in the request.
+    pub(super) applied: Checkpoint,
+    pub(super) contradicts: bool,
+}
+
+impl NodeStatus {
+    /// The id of its group, if raft runs there.
+    pub(super) fn group(&self) -> Option<u128> {
+        self.identity.map(|identity| identity.group)
+    }
+
+    /// Whether raft runs there as this member.
+    pub(super) fn is_member(&self, group: u128, id: u64) -> bool {
+        self.identity == Some(MemberIdentity { group, id })
+    }
 }
 
 /// What a node without a vote does next.
@@ -109,9 +125,9 @@ impl Group {
     }
 
     /// What the other seeds say of themselves, and why some do not answer. Notices if their cluster is too new for this binary.
-    pub(super) async fn ask_seeds(&self) -> (Vec<NodeStatus>, Vec<(CompactString, String)>) {
+    async fn ask_seeds(&self) -> (Vec<NodeStatus>, Vec<(CompactString, String)>) {
         let others = self.bootstrap.seeds.iter().filter(|seed| **seed != self.address());
-        let (answers, silent) = ask_all(others.map(|other| (other.clone(), self.client_at(other)))).await;
+        let (answers, silent) = self.ask_all(others.cloned().collect(), None).await;
         // The server stops a node that is too old.
         let _ = answers.iter().try_for_each(|other| self.check_binary(other.version));
         (answers, silent)
@@ -120,15 +136,31 @@ impl Group {
     async fn next_step(&self, running: Option<&RunningRaft>) -> BootstrapStep {
         let own_address = self.address();
         let (answers, silent) = self.ask_seeds().await;
-        if let Some(member) = answers.iter().find(|other| other.has_data) {
-            if !member.leader.is_empty() {
-                self.recovery.found_leader();
+
+        let with_data = answers.iter().filter(|other| other.has_data);
+        if let Some(member) = with_data.max_by_key(|other| (other.members.len(), !other.is_leaderless)) {
+            // Also without a leader: the group has data, so an empty node must not say that something does not exist.
+            self.recovery.found_leader();
+            // A seed may be a stray node with a group of its own. Only the operator knows which data counts, unless the largest group works.
+            let is_rival = |other: &&NodeStatus| {
+                other.has_data
+                    && other.group().is_some()
+                    && other.group() != member.group()
+                    && (member.is_leaderless || other.members.len() == member.members.len())
+            };
+            if let Some(rival) = answers.iter().find(is_rival) {
+                return BootstrapStep::Wait(format!(
+                    "{} and {} belong to different clusters; stop the nodes of the one that you do not keep",
+                    member.address, rival.address
+                ));
             }
             let own_group = running.map(|running| running.identity.group);
-            if own_group.is_some() && member.identity.map(|theirs| theirs.group) == own_group {
+            if own_group.is_some() && member.group() == own_group {
                 return BootstrapStep::Wait("this node was added to the group and waits for the leader".into());
             }
-            let known = if member.leader.is_empty() { &*member.address } else { &*member.leader };
+            // A single member may have stored an address that only its own machine reaches.
+            let known =
+                if member.leader.is_empty() || member.members.len() == 1 { &*member.address } else { &*member.leader };
             return BootstrapStep::Join(known.into());
         }
         // Right after the start, openraft does not know yet whether this node votes.
@@ -167,40 +199,34 @@ impl Group {
 
     /// What the node at an address says of itself.
     pub(super) async fn node_at(&self, address: &str) -> Result<NodeStatus, String> {
-        status(self.client_at(address)?, address.into()).await
+        let mut client = self.clients.connect(address).map_err(|status| status.message().to_owned())?;
+        let answered = timeout(HANDSHAKE_TIMEOUT, client.status(proto::StatusRequest::default())).await;
+        let answer = answered.map_err(|_| "no answer in time")?.map_err(|status| status.message().to_owned())?;
+        decode_status(address.into(), answer.into_inner())
     }
 
-    /// What the other members say of themselves, and why some do not answer.
-    pub(super) async fn ask_other_members(
+    /// The same on the thread of raft, over a connection that stays open. The node compares `applied` with its own history.
+    pub(super) async fn ask(&self, address: &str, applied: Option<Checkpoint>) -> Result<NodeStatus, String> {
+        let request = proto::StatusRequest { applied: applied.map(Checkpoint::encode) };
+        let answer = self.control.hedged(address, |mut client| async move { client.status(request).await }).await;
+        decode_status(address.into(), answer.map_err(|status| status.message().to_owned())?)
+    }
+
+    /// Asks these nodes at once. Returns the answers, and why the other nodes did not answer.
+    pub(super) async fn ask_all(
         &self,
-        running: &RunningRaft,
+        addresses: Vec<CompactString>,
+        applied: Option<Checkpoint>,
     ) -> (Vec<NodeStatus>, Vec<(CompactString, String)>) {
-        let metrics = running.metrics();
-        let others = metrics.membership_config.nodes().filter(|(id, _)| **id != running.identity.id);
-        let others = others.map(|(_, member)| {
-            (member.address.clone(), self.client_of(member).map_err(|status| status.message().to_owned()))
-        });
-        ask_all(others).await
-    }
-
-    /// Returns when the group has removed this node. The other members stop sending anything to a removed node, so it has to ask.
-    pub(super) async fn removed_by_others(&self, running: &RunningRaft) {
-        loop {
-            sleep(REMOVAL_CHECK.mul_f64(self.jitter())).await;
-            let own = running.identity;
-            if running.metrics().current_leader == Some(own.id) {
-                continue;
-            }
-            let (known_at, known) = running.committed_members();
-            let (answers, _) = self.ask_other_members(running).await;
-            let removed_us = |other: &NodeStatus| {
-                let same_group = other.identity.is_some_and(|theirs| theirs.group == own.group);
-                same_group && other.members_at > known_at && !other.members.contains(&own.id)
-            };
-            if known.contains(&own.id) && answers.iter().any(removed_us) {
-                return;
+        let results = join_all(addresses.iter().map(|address| self.ask(address, applied))).await;
+        let (mut answers, mut silent) = (Vec::new(), Vec::new());
+        for (address, result) in addresses.into_iter().zip(results) {
+            match result {
+                Ok(status) => answers.push(status),
+                Err(why) => silent.push((address, why)),
             }
         }
+        (answers, silent)
     }
 
     async fn ask_to_join(&self, at: &str) {
@@ -208,6 +234,9 @@ impl Group {
         let change = proto::change_request::Change::Join(join);
         if let Err(why) = self.request_change(at, change, Instant::now() + OPERATION_TIMEOUT).await {
             tracing::info!(at, %why, "this node could not join the group yet");
+            if matches!(self.part(), Participation::Waiting(_)) {
+                self.set_part(Participation::Waiting(format!("this node cannot join at {at}: {why}")));
+            }
         }
     }
 
@@ -218,7 +247,7 @@ impl Group {
         change: proto::change_request::Change,
         deadline: Instant,
     ) -> Result<u64, MemberChangeError> {
-        let mut client = self.client_at(at)?;
+        let mut client = self.clients.connect(at).map_err(|status| status.message().to_owned())?;
         let patience = deadline.saturating_duration_since(Instant::now()).saturating_sub(ANSWER_MARGIN);
         let request = proto::ChangeRequest { change: Some(change), patience: patience.as_millis() as u64 };
         let answered = timeout_at(deadline, client.change(request)).await;
@@ -269,7 +298,7 @@ impl Group {
             Participation::Starting => return Err(STARTING.into()),
             Participation::Broken(why) => return Err(why),
             Participation::Removed => {
-                return Err("this node was removed; empty its directory before it joins again".into());
+                return Err("this node was removed; it needs a new data directory to join again".into());
             }
         }
         // The caller may give up while the disk works. Then the identity would be stored, and raft would never hear of it.
@@ -299,36 +328,7 @@ impl Group {
     }
 }
 
-/// Asks all nodes at once for their status. Returns the answers, and why the other nodes did not answer; both sorted by address.
-async fn ask_all(
-    nodes: impl Iterator<Item = (CompactString, Result<MemberClient, String>)>,
-) -> (Vec<NodeStatus>, Vec<(CompactString, String)>) {
-    let mut requests = JoinSet::new();
-    for (address, client) in nodes {
-        requests.spawn(async move {
-            let answer = match client {
-                Ok(client) => status(client, address.clone()).await,
-                Err(why) => Err(why),
-            };
-            answer.map_err(|why| (address, why))
-        });
-    }
-    let (mut answers, mut silent) = (Vec::new(), Vec::new());
-    for answer in requests.join_all().await {
-        match answer {
-            Ok(status) => answers.push(status),
-            Err(failed) => silent.push(failed),
-        }
-    }
-    answers.sort_by(|a: &NodeStatus, b| a.address.cmp(&b.address));
-    silent.sort();
-    (answers, silent)
-}
-
-async fn status(mut client: MemberClient, address: CompactString) -> Result<NodeStatus, String> {
-    let answered = timeout(STATUS_TIMEOUT, client.status(proto::StatusRequest {})).await;
-    let answer = answered.map_err(|_| "no answer in time".to_owned())?;
-    let answer = answer.map_err(|status| status.message().to_owned())?.into_inner();
+fn decode_status(address: CompactString, answer: proto::StatusAnswer) -> Result<NodeStatus, String> {
     let identity = answer.identity.map(|identity| MemberIdentity::decode(Some(identity))).transpose();
     Ok(NodeStatus {
         address,
@@ -339,8 +339,12 @@ async fn status(mut client: MemberClient, address: CompactString) -> Result<Node
         disk_id: answer.node.map(decode_node).ok_or("the answer lacks the id of the node")?,
         members: answer.members,
         members_at: answer.members_at,
+        addresses: answer.addresses,
         newest_version: ClusterVersion(answer.newest_version),
         allowed_version: ClusterVersion(answer.allowed_version),
         version: ClusterVersion(answer.version),
+        is_leaderless: answer.is_leaderless,
+        applied: answer.applied.map(Checkpoint::decode).unwrap_or_default(),
+        contradicts: answer.contradicts,
     })
 }

@@ -1,11 +1,9 @@
 //! The interface of the Raft group for all other modules.
 
-use std::fs::File;
-
 use roster_engine::{node::Reply, state_machine::State};
 use roster_model::Proposal;
 
-use crate::raft::{GroupError, Status};
+use crate::raft::{Backup, GroupError, Status};
 
 /// A change of the members. Each member is named by its main address (`host:port`).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,13 +25,18 @@ pub trait Consensus: Send + Sync {
     /// Returns once this node has applied every change that was acknowledged before the call.
     async fn catch_up(&self) -> Result<(), GroupError>;
 
-    /// False while this node still catches up after a start. True when it has caught up, or found no leader to ask.
+    /// False while this node catches up after a start, or cannot vouch for its data. True if it has only found no leader to ask.
     fn is_recovered(&self) -> bool {
         true
     }
 
     /// Waits until [`is_recovered`](Self::is_recovered) is true.
     async fn recovered(&self) {}
+
+    /// Whether this node is in contact with a leader, so that [`catch_up`](Self::catch_up) will not take long.
+    fn has_leader(&self) -> bool {
+        false
+    }
 
     /// The state of the group as this node sees it.
     fn status(&self) -> Status {
@@ -55,9 +58,8 @@ pub trait Consensus: Send + Sync {
         Err(no_members())
     }
 
-    /// Writes the whole committed state to a file and returns it, positioned at the start. The file has no name, so the system
-    /// deletes it when it is closed. Returns `GroupError::Busy` if another backup is being written.
-    async fn backup(&self) -> Result<File, GroupError> {
+    /// Streams the whole applied state. Returns `GroupError::Busy` while another backup is being read.
+    async fn backup(&self) -> Result<Backup, GroupError> {
         Err(no_members())
     }
 }

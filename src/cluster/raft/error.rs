@@ -27,9 +27,9 @@ impl GroupError {
     pub fn status(&self) -> StatusCode {
         match self {
             Self::Rejected(NodeError::Registry(_) | NodeError::TooLong(_)) => StatusCode::CONFLICT,
-            Self::Rejected(NodeError::Recovering | NodeError::Late) | Self::Unavailable(_) | Self::Busy => {
-                StatusCode::SERVICE_UNAVAILABLE
-            }
+            Self::Rejected(NodeError::Recovering | NodeError::Unavailable(_) | NodeError::Late)
+            | Self::Unavailable(_)
+            | Self::Busy => StatusCode::SERVICE_UNAVAILABLE,
             Self::Unknown(_) => StatusCode::GATEWAY_TIMEOUT,
         }
     }

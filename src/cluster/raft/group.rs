@@ -1,6 +1,7 @@
 //! The raft group as this node takes part in it: its settings, its state, and what all other files of this module share.
 
 use std::{
+    collections::BTreeSet,
     io,
     path::PathBuf,
     sync::{
@@ -19,22 +20,28 @@ use tokio::{
     sync::{Notify, Semaphore, SetOnce, watch},
     time::Instant,
 };
+use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
     peer::{PeerDialer, Peers},
     raft::{
+        GroupProblem,
         applied::SharedAppliedState,
+        client_pool::ClientPool,
         identity::{IdentityFile, MemberIdentity, MemberIdentityError},
-        network::MemberClient,
+        lifecycle::StopReason,
         outbox::Outbox,
         proposal_ids::ProposalIds,
+        propose::{Attempt, ReadIndex},
+        read_batch::ReadBatcher,
+        read_replica::ReplicaSource,
         recovery::Recovery,
         service,
         state_machine::StateMachine,
         store::{LogStore, Medium, OnDisk, Snapshots},
-        types::{RaftMember, RaftMetrics, TypeConfig},
+        types::{RaftMember, RaftMembership, RaftMetrics, TypeConfig},
     },
 };
 
@@ -114,6 +121,27 @@ pub(super) struct RunningRaft {
     pub(super) log: LogStore,
     /// When this node last accepted a message from a leader.
     pub(super) followed: Mutex<Option<Instant>>,
+    pub(super) signals: Arc<RaftSignals>,
+    /// The main addresses whose nodes last answered as members of another group.
+    pub(super) foreign_nodes: Mutex<BTreeSet<CompactString>>,
+    /// Cancelled when openraft has dropped the state machine, and so applies nothing more.
+    pub(super) state_machine_dropped: CancellationToken,
+}
+
+/// What the parts of a running raft tell each other. Its connections exist before [`RunningRaft`] does.
+#[derive(Default)]
+pub(super) struct RaftSignals {
+    /// Why raft must stop. Once this is set, the node answers no request of Raft.
+    pub(super) stop_reason: SetOnce<StopReason>,
+    /// The log entries before this index are purged, or are about to be.
+    pub(super) first_kept: AtomicU64,
+}
+
+impl RaftSignals {
+    pub(super) fn stop(&self, reason: StopReason) {
+        // The first reason counts.
+        let _ = self.stop_reason.set(reason);
+    }
 }
 
 /// How this node takes part in the group.
@@ -125,7 +153,7 @@ pub(super) enum Participation {
     Waiting(String),
     /// Raft runs.
     Running(Arc<RunningRaft>),
-    /// Raft stopped because its store or raft itself failed. The text says why. Only a restart changes this.
+    /// Raft stopped because its store failed or its data is wrong. The text says why. Only a restart changes this.
     Broken(String),
     /// The group removed this node.
     Removed,
@@ -139,7 +167,7 @@ pub struct Group {
     pub(super) disk_id: NodeId,
     pub(super) runtime: Arc<Runtime>,
     pub(super) peers: Arc<Peers>,
-    pub(super) calls: Arc<dyn PeerDialer>,
+
     pub(super) medium: Arc<dyn Medium>,
     pub(super) bootstrap: Bootstrap,
     pub(super) settings: RaftSettings,
@@ -162,8 +190,18 @@ pub struct Group {
     pub(super) proposals: Semaphore,
     /// One permit for each further proposal that this node may handle as the leader.
     pub(super) leader_proposals: Semaphore,
-    /// Open clients to other members.
-    pub(super) clients: Mutex<Vec<(RaftMember, MemberClient)>>,
+    /// For the proposals and reads of callers.
+    pub(super) clients: ClientPool,
+    /// For heartbeats, votes and status requests. Only the thread of raft uses them, so they never wait for other threads.
+    pub(super) control: Arc<ClientPool>,
+    pub(super) reads: Arc<ReadBatcher<Result<ReadIndex, Attempt>>>,
+    /// The state that the registry shows. It outlasts raft. None if no store was read.
+    pub(super) applied: Mutex<Option<Arc<SharedAppliedState>>>,
+    pub(super) replica_source: Mutex<Option<ReplicaSource>>,
+    /// What the last check against the other nodes has found.
+    pub(super) problems: Mutex<Vec<GroupProblem>>,
+    /// Cancelled when the data directory turns out to be rolled back.
+    pub(super) rolled_back: CancellationToken,
     pub(super) outbox: Outbox,
 }
 
@@ -201,7 +239,6 @@ impl Group {
             disk_id,
             runtime,
             peers,
-            calls,
             medium,
             bootstrap,
             settings,
@@ -216,7 +253,13 @@ impl Group {
             ids: ProposalIds::new(run_id),
             proposals: Semaphore::new(PROPOSALS),
             leader_proposals: Semaphore::new(LEADER_PROPOSALS),
-            clients: Mutex::default(),
+            clients: ClientPool::new(calls.clone()),
+            control: Arc::new(ClientPool::new(calls)),
+            reads: ReadBatcher::new(),
+            applied: Mutex::default(),
+            replica_source: Mutex::default(),
+            problems: Mutex::default(),
+            rolled_back: CancellationToken::new(),
             outbox: Outbox::default(),
         }))
     }
@@ -279,6 +322,15 @@ impl Group {
         let _ = self.watch_part().wait_for(|part| matches!(part, Participation::Removed)).await;
     }
 
+    /// Returns when the data directory turns out to be rolled back. The node must restart then, see [`prepare_rejoin`](super::prepare_rejoin).
+    pub async fn rolled_back(&self) {
+        self.rolled_back.cancelled().await;
+    }
+
+    pub(super) fn applied(&self) -> Option<Arc<SharedAppliedState>> {
+        self.applied.lock().clone()
+    }
+
     /// The running raft, or the reason why there is none.
     pub(super) fn running(&self) -> Result<Arc<RunningRaft>, String> {
         match self.part() {
@@ -293,6 +345,20 @@ impl Group {
 impl RunningRaft {
     pub(super) fn metrics(&self) -> RaftMetrics {
         self.raft.metrics().borrow_watched().clone()
+    }
+
+    /// The newest membership that this node knows.
+    pub(super) fn members(&self) -> RaftMembership {
+        self.metrics().membership_config.membership().clone()
+    }
+
+    /// The main addresses of the other members.
+    pub(super) fn other_addresses(&self) -> Vec<CompactString> {
+        self.members()
+            .nodes()
+            .filter(|(id, _)| **id != self.identity.id)
+            .map(|(_, member)| member.address.clone())
+            .collect()
     }
 
     /// Whether this node has ever voted or written a log entry.
@@ -326,12 +392,5 @@ impl RunningRaft {
     /// Whether this node votes, according to the newest membership that it knows.
     pub(super) fn is_voter(&self) -> bool {
         self.metrics().membership_config.voter_ids().any(|voter| voter == self.identity.id)
-    }
-
-    /// The index of the log entry with the newest committed membership, and the ids of its members.
-    pub(super) fn committed_members(&self) -> (u64, Vec<u64>) {
-        let metrics = self.metrics();
-        let committed = &metrics.committed_membership_config;
-        (committed.log_id().map_or(0, |at| at.index), committed.nodes().map(|(id, _)| *id).collect())
     }
 }

@@ -23,6 +23,8 @@ use roster_wire::{
 };
 use thiserror::Error;
 
+use crate::raft::store::DAMAGE_ADVICE;
+
 const NAME: &str = "identity";
 const RETIRED: &str = "identity-retired";
 const DISK: &str = "disk";
@@ -48,15 +50,13 @@ pub enum MemberIdentityError {
         cause: io::Error,
     },
     /// The checksum or the form of the file is wrong.
-    #[error("{path} is damaged; it says which member of the raft group this node is")]
+    #[error("{path} is damaged; it says which member of the raft group this node is. {DAMAGE_ADVICE}")]
     Damaged {
         /// The file.
         path: PathBuf,
     },
     /// `roster cluster restore` was interrupted. Without this error the node would start empty.
-    #[error(
-        "`roster cluster restore` was interrupted here; run it again, or remove {beside} to start without the backup"
-    )]
+    #[error("`roster cluster restore` or `recover` was interrupted here, and has left {beside}; run the command again")]
     Restoring {
         /// The unfinished directory that the restore left.
         beside: PathBuf,

@@ -1,28 +1,31 @@
 //! Starts, watches and stops raft.
 //!
 //! Raft runs on a thread of its own, so that pushes to many subscribers never delay its heartbeats. If the store fails, only
-//! raft stops: the applied state stays readable, and ephemeral instances are not affected.
+//! raft stops: the node goes on as a read replica, and ephemeral instances are not affected.
 
 use std::{collections::BTreeMap, io, path::Path, sync::Arc, thread, time::Duration};
 
 use compact_str::CompactString;
-use openraft::{Config, ServerState, SnapshotPolicy, async_runtime::WatchReceiver};
+use futures_util::future::BoxFuture;
+use openraft::{Config, ServerState, SnapshotPolicy, async_runtime::WatchReceiver, errors::Fatal};
 use openraft_rt::deterministic_rng::DeterministicRng;
 use openraft_rt_tokio::TokioRuntime;
 use parking_lot::Mutex;
 use roster_engine::node::Input;
 use roster_runtime::{Runtime, release_memory};
-use tokio::runtime::Builder;
+use tokio::{runtime::Builder, sync::oneshot};
 use tokio_util::sync::CancellationToken;
 
 use crate::raft::{
+    GroupProblem,
     applied::SharedAppliedState,
     blocking::off_thread,
-    group::{Group, Participation, Raft, RaftSettings, RunningRaft},
+    group::{Group, Participation, Raft, RaftSettings, RaftSignals, RunningRaft},
     identity::MemberIdentity,
     network::Network,
-    store::Store,
-    types::RaftMember,
+    quarantine,
+    store::{DAMAGE_ADVICE, Store},
+    types::{RaftMember, RaftMetrics, TypeConfig},
 };
 
 /// How long the start of the server waits until the stored data is read.
@@ -35,7 +38,8 @@ const OWNED: &str = "owned";
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why raft stopped.
-enum StopReason {
+#[derive(Clone)]
+pub(super) enum StopReason {
     /// The server stops.
     Stopped,
     /// This node is another member now.
@@ -44,21 +48,25 @@ enum StopReason {
     Broken(String),
     /// The group removed this node.
     Removed,
+    /// This node lacks entries that it has acknowledged.
+    RolledBack,
+    /// This node has applied other entries than the majority.
+    Diverged,
 }
 
 impl Group {
-    /// Starts a thread that runs raft until `stop` is cancelled.
-    pub fn spawn(self: &Arc<Self>, stop: CancellationToken) -> io::Result<thread::JoinHandle<()>> {
-        let group = self.clone();
+    /// Starts a thread that runs raft until `stop` is cancelled. The future ends with the thread, and panics if the thread does.
+    pub fn spawn(self: &Arc<Self>, stop: CancellationToken) -> io::Result<BoxFuture<'static, ()>> {
+        let (group, (sender, ended)) = (self.clone(), oneshot::channel());
         thread::Builder::new().name("raft".into()).spawn(move || {
-            let built = Builder::new_current_thread().on_thread_park(release_memory).enable_all().build();
-            match built {
-                Ok(runtime) => runtime.block_on(group.run(stop)),
-                Err(error) => {
-                    group.set_part(Participation::Broken(format!("cannot start the async runtime of raft: {error}")));
-                }
-            }
-        })
+            let runtime = Builder::new_current_thread().on_thread_park(release_memory).enable_all().build();
+            let result = runtime.map(|runtime| runtime.block_on(group.run(stop)));
+            // The server may be gone.
+            let _ = sender.send(result);
+        })?;
+        Ok(Box::pin(async {
+            ended.await.expect("the thread of raft must not panic").expect("raft needs an async runtime");
+        }))
     }
 
     /// Runs raft on the current async runtime until `stop` is cancelled. May be called once.
@@ -67,12 +75,14 @@ impl Group {
         let seed = self.settings.seed.unwrap_or(self.disk_id.0 as u64 ^ self.runtime.time());
         let run = async {
             self.set_recovering(true);
-            self.run_until(stop).await;
-            // Without raft this node learns nothing more, so it answers with what it has.
-            self.set_recovering(false);
-            if matches!(self.part(), Participation::Broken(_)) {
-                // The cause may be an entry of a newer release.
-                self.ask_seeds().await;
+            if let Err(why) = self.run_until(&stop).await {
+                if !self.recovery.is_finished() {
+                    // What this node has is incomplete, or it has nothing.
+                    self.set_refusal(Some(&why));
+                }
+                self.set_recovering(false);
+                self.set_broken(why.clone());
+                stop.run_until_cancelled(self.run_read_replica(&why)).await;
             }
         };
         DeterministicRng::<TokioRuntime>::scope(seed, run).await;
@@ -88,7 +98,7 @@ impl Group {
         }
         if self.is_alone() {
             // This node does not wait for others, so it has caught up in a moment.
-            let _ = tokio::time::timeout(self.settings.recovery, self.recovery.finished()).await;
+            let _ = tokio::time::timeout(self.settings.recovery, self.recovery.decided()).await;
         }
     }
 
@@ -103,55 +113,87 @@ impl Group {
     }
 
     /// Runs raft as long as this node can take part in the group, and starts it anew when the identity changes.
-    async fn run_until(&self, stop: CancellationToken) {
+    /// An error says how the store has failed.
+    async fn run_until(&self, stop: &CancellationToken) -> Result<(), String> {
         loop {
-            let identity = match self.identity_file().load() {
-                Ok(identity) => identity,
-                Err(error) => return self.set_broken(error.to_string()),
-            };
+            let identity = self.identity_file().load().map_err(|error| error.to_string())?;
             let Some(identity) = identity else {
                 if self.identity_file().is_retired() {
-                    return self.set_part(Participation::Removed);
+                    self.set_recovering(false);
+                    self.set_part(Participation::Removed);
+                    return Ok(());
                 }
                 // From now on this node tells others that it has no data.
                 self.set_part(Participation::Waiting("this node does not belong to a group yet".into()));
                 tokio::select! {
-                    () = stop.cancelled() => return,
+                    () = stop.cancelled() => return Ok(()),
                     () = self.identity_changed.notified() => continue,
                     () = self.bootstrap_or_join() => continue,
                     () = self.recover() => continue,
                 }
             };
-            let running = match self.start(identity).await {
-                Ok(running) => running,
-                Err(why) => return self.set_broken(why),
-            };
-            let end = self.run_member(&running, &stop).await;
+            let store = self.open_store(identity).await?;
+            if quarantine::is_diverged(&self.bootstrap.dir) {
+                self.set_diverged();
+                return Ok(());
+            }
+            let running = self.start(identity, &store).await?;
+            drop(store);
+            let end = self.run_member(&running, stop).await;
             // Change the part first, so that nobody uses raft while it stops.
             match &end {
                 StopReason::Stopped => self.set_part(Participation::Waiting("this node is stopping".into())),
                 StopReason::IdentityChanged => {
                     self.set_part(Participation::Waiting("this node is becoming another member".into()));
                 }
-                StopReason::Broken(why) => self.set_broken(why.clone()),
+                StopReason::Broken(why) => self.set_part(Participation::Broken(why.clone())),
                 StopReason::Removed => self.set_removed(),
+                StopReason::RolledBack => self.set_rolled_back(&running),
+                StopReason::Diverged => self.set_diverged(),
             }
             let had_data = running.has_data();
-            if tokio::time::timeout(STOP_TIMEOUT, running.raft.shutdown()).await.is_err() {
+            if tokio::time::timeout(STOP_TIMEOUT, running.shut_down()).await.is_err() {
                 tracing::warn!("raft did not stop in time");
+                if let StopReason::Broken(why) = &end {
+                    // A read replica must wait, because the state machine may still apply entries.
+                    self.set_refusal(Some(why));
+                    stop.run_until_cancelled(running.state_machine_dropped.cancelled()).await;
+                }
             }
             match end {
-                StopReason::Stopped | StopReason::Broken(_) | StopReason::Removed => return,
+                StopReason::Stopped | StopReason::Removed | StopReason::RolledBack | StopReason::Diverged => {
+                    return Ok(());
+                }
+                StopReason::Broken(why) => return Err(why),
                 StopReason::IdentityChanged if had_data => {}
                 StopReason::IdentityChanged => {
                     // The store has no data, but it names the old identity.
                     drop(running);
-                    if let Err(error) = self.medium.clear() {
-                        return self.set_broken(format!("cannot empty the store: {error}"));
-                    }
+                    self.medium.clear().map_err(|error| format!("cannot empty the store: {error}"))?;
                 }
             }
         }
+    }
+
+    fn set_rolled_back(&self, running: &RunningRaft) {
+        const WHY: &str = "this node lacks entries that it has acknowledged, so its data directory was rolled back";
+        self.set_refusal(Some(WHY));
+        match quarantine::mark_rolled_back(&self.bootstrap.dir, &running.other_addresses()) {
+            Ok(()) => {
+                tracing::warn!("{WHY}; it restarts, keeps that copy, and joins as a new member");
+                self.set_part(Participation::Waiting(WHY.into()));
+                self.rolled_back.cancel();
+            }
+            Err(error) => self.set_broken(format!("{WHY}, and it cannot be set aside: {error}")),
+        }
+    }
+
+    fn set_diverged(&self) {
+        self.set_problems(vec![GroupProblem::Diverged]);
+        if let Err(error) = quarantine::mark_diverged(&self.bootstrap.dir) {
+            tracing::error!(%error, "cannot store that the data has diverged; after a restart this node must find out again");
+        }
+        self.set_part(Participation::Broken(GroupProblem::Diverged.to_string()));
     }
 
     fn set_broken(&self, why: String) {
@@ -162,25 +204,41 @@ impl Group {
         self.set_part(Participation::Broken(why));
     }
 
-    fn set_removed(&self) {
-        tracing::warn!("the group removed this node; empty its data directory before it joins again");
+    pub(super) fn set_removed(&self) {
+        tracing::warn!("the group removed this node; it needs a new data directory to join again");
         if let Err(error) = self.identity_file().retire() {
             tracing::error!(%error, "cannot store that this node was removed; after a restart it would not know");
         }
         self.set_part(Participation::Removed);
     }
 
-    async fn start(&self, identity: MemberIdentity) -> Result<Arc<RunningRaft>, String> {
+    /// Opens and checks the store, and gives its state to the registry.
+    async fn open_store(&self, identity: MemberIdentity) -> Result<Store, String> {
         let medium = self.medium.clone();
         let opened = off_thread(move || medium.open()).await;
         let store = opened.map_err(|panic| panic.to_string())?.map_err(|error| error.to_string())?;
         self.check_store(identity, &store).await?;
-        let shared = store.shared();
-        self.show(&shared);
-        let network = Network { calls: self.calls.clone(), identity };
+        self.show(&store.shared());
+        *self.applied.lock() = Some(store.shared());
+        Ok(store)
+    }
+
+    async fn start(&self, identity: MemberIdentity, store: &Store) -> Result<Arc<RunningRaft>, String> {
+        let (shared, signals) = (store.shared(), Arc::<RaftSignals>::default());
+        let network = Network {
+            control: self.control.clone(),
+            signals: signals.clone(),
+            identity,
+            acknowledged: BTreeMap::new(),
+        };
         let config = Arc::new(config(&self.settings, identity).validate().map_err(|error| error.to_string())?);
         let runtime = self.runtime.clone();
-        let machine = store.state_machine(Arc::new(move |changes| runtime.committed(changes)));
+        let state_machine_dropped = CancellationToken::new();
+        let guard = state_machine_dropped.clone().drop_guard();
+        let machine = store.state_machine(Arc::new(move |changes| {
+            let _owned_by_listener = &guard;
+            runtime.committed(changes);
+        }));
         let raft = Raft::new(identity.id, config, network, store.log(), machine).await;
         let raft = raft.map_err(|error| error.to_string())?;
         if is_only_voter(&shared, identity.id) {
@@ -188,7 +246,17 @@ impl Group {
             raft.trigger().elect(false).await.map_err(|error| error.to_string())?;
         }
         let (snapshots, log) = (store.snapshots(), store.log());
-        let running = Arc::new(RunningRaft { raft, identity, shared, snapshots, log, followed: Mutex::default() });
+        let running = Arc::new(RunningRaft {
+            raft,
+            identity,
+            shared,
+            snapshots,
+            log,
+            followed: Mutex::default(),
+            signals,
+            foreign_nodes: Mutex::default(),
+            state_machine_dropped,
+        });
         self.set_part(Participation::Running(running.clone()));
         Ok(running)
     }
@@ -223,17 +291,23 @@ impl Group {
     async fn run_member(&self, running: &Arc<RunningRaft>, stop: &CancellationToken) -> StopReason {
         let become_voter = async {
             self.bootstrap_or_join().await;
+            if let Err(error) = quarantine::finish_rejoin(&self.bootstrap.dir) {
+                tracing::warn!(%error, "cannot store that this node is a member again");
+            }
             std::future::pending::<()>().await;
         };
         tokio::select! {
             biased;
             () = stop.cancelled() => StopReason::Stopped,
             () = self.identity_changed.notified() => StopReason::IdentityChanged,
+            end = running.signals.stop_reason.wait() => end.clone(),
             end = self.watch_members(running) => end,
-            () = self.removed_by_others(running) => StopReason::Removed,
+            Err(fatal) = running.compact_log() => failure(&fatal),
+            error = running.log.maintain_witness() => StopReason::Broken(error.to_string()),
             why = self.follow_version(running) => StopReason::Broken(why),
             // These never return.
             () = self.raise_version(running) => StopReason::Stopped,
+            () = self.cross_check_regularly(running) => StopReason::Stopped,
             () = become_voter => StopReason::Stopped,
             () = self.recover() => StopReason::Stopped,
             () = self.forget(running) => StopReason::Stopped,
@@ -252,7 +326,7 @@ impl Group {
         loop {
             let metrics = changes.borrow_watched().clone();
             if let Err(fatal) = &metrics.running_state {
-                return StopReason::Broken(fatal.to_string());
+                return failure(fatal);
             }
             let members: BTreeMap<u64, RaftMember> =
                 metrics.membership_config.nodes().map(|(id, member)| (*id, member.clone())).collect();
@@ -269,21 +343,33 @@ impl Group {
                 running.raft.runtime_config().tick(ticks);
             }
             if !members.is_empty() && known.as_ref() != Some(&members) {
-                self.set_cluster_members(&members, running.identity.id);
+                self.set_cluster_members(&members);
                 known = Some(members);
             }
-            if changes.changed().await.is_err() {
-                return StopReason::Broken("raft stopped unexpectedly".into());
+            // The metrics change with each log entry, so they are compared in place.
+            let has_changed = |now: &RaftMetrics| {
+                now.running_state.is_err()
+                    || now.state != metrics.state
+                    || now.membership_config.log_id() != metrics.membership_config.log_id()
+                    || now.committed_membership_config.log_id() != metrics.committed_membership_config.log_id()
+            };
+            while !has_changed(&changes.borrow_watched()) {
+                if changes.changed().await.is_err() {
+                    // Each call now returns why openraft has stopped.
+                    return failure(&running.raft.is_initialized().await.err().unwrap_or(Fatal::Stopped));
+                }
             }
         }
     }
 
     /// The members of the raft group are also the members of the cluster. A former address of this node is no other member.
-    fn set_cluster_members(&self, members: &BTreeMap<u64, RaftMember>, own: u64) {
+    pub(super) fn set_cluster_members(&self, members: &BTreeMap<u64, RaftMember>) {
         let address =
-            |(id, member): (&u64, &RaftMember)| if *id == own { self.address() } else { member.address.clone() };
-        let addresses: Vec<CompactString> = members.iter().map(address).collect();
-        self.retain_clients(members);
+            |member: &RaftMember| if member.node == self.disk_id { self.address() } else { member.address.clone() };
+        let addresses: Vec<CompactString> = members.values().map(address).collect();
+        for pool in [&self.clients, &*self.control] {
+            pool.retain(|address| addresses.iter().any(|member| member == address));
+        }
         if let Err(error) = self.peers.set_members(&addresses) {
             tracing::error!(%error, "cannot connect to a member");
         }
@@ -295,11 +381,24 @@ fn is_only_voter(shared: &SharedAppliedState, id: u64) -> bool {
 }
 
 fn emptied(dir: &Path) -> String {
-    let dir = dir.display();
-    format!(
-        "the store in {dir} was emptied, and this node must not vote because it has forgotten its earlier votes. To rejoin: \
-         stop the node, remove the whole directory {dir} and start the node again (docs/cluster.md)"
-    )
+    format!("the store in {} was emptied, so this node has forgotten its votes. {DAMAGE_ADVICE}", dir.display())
+}
+
+/// A node goes on after an error of the disk, but not after a bug.
+fn failure(fatal: &Fatal<TypeConfig>) -> StopReason {
+    assert!(!matches!(fatal, Fatal::Panicked), "a task of openraft has panicked");
+    StopReason::Broken(fatal.to_string())
+}
+
+impl RunningRaft {
+    async fn shut_down(&self) {
+        // It never returns an error.
+        let _ = self.raft.shutdown().await;
+        self.state_machine_dropped.cancelled().await;
+        if let Err(error) = self.log.update_witness().await {
+            tracing::warn!(%error, "cannot record the end of the log");
+        }
+    }
 }
 
 /// Gives the node an input that it never refuses.
@@ -319,8 +418,7 @@ fn config(settings: &RaftSettings, identity: MemberIdentity) -> Config {
         enable_pre_vote: Some(true),
         // A restarted node must not assume that it still leads.
         enable_leader_restore: Some(false),
-        // In milliseconds, for a whole snapshot.
-        install_snapshot_timeout: 60_000,
+
         snapshot_policy: SnapshotPolicy::LogsSinceLast(snapshot_entries),
         // With a lower threshold a follower could be sent a snapshot although the log still has all that it lacks.
         replication_lag_threshold: snapshot_entries + settings.kept_entries,

@@ -6,9 +6,10 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use compact_str::CompactString;
+use futures_util::{StreamExt, stream::FuturesUnordered};
 use openraft::{
     ChangeMembers,
-    errors::{ClientWriteError, ForwardToLeader, RaftError},
+    errors::{ChangeMembershipError, ClientWriteError, ForwardToLeader, RaftError},
 };
 use roster_model::{BinaryTooOld, limits::OPERATION_TIMEOUT};
 use roster_wire::{
@@ -142,6 +143,12 @@ impl Group {
         address: &str,
         deadline: Instant,
     ) -> Result<u64, MemberChangeError> {
+        if running.other_addresses().is_empty()
+            && let Some(problem) = self.changed_address(running)
+        {
+            // With a second member, the stored address could not be corrected without a loss.
+            return Err(MemberChangeError::refused(problem));
+        }
         let NodeStatus { disk_id, has_data, newest_version, .. } = self.node_at(address).await?;
         BinaryTooOld::check(running.shared.version(), newest_version)
             .map_err(|error| format!("{address} cannot join: {error}"))?;
@@ -150,18 +157,19 @@ impl Group {
             // An earlier attempt added it, but did not make it a voter.
             Some((id, member)) if member.node == disk_id => id,
             _ if has_data => {
-                let why = format!("{address} has data of a group; empty its directory first");
+                let why = format!("{address} has data of a group; start it with a new data directory");
                 return Err(MemberChangeError::Refused(why));
             }
             other => {
                 if let Some((old, _)) = other {
+                    self.check_quorum_without(running, old).await?;
                     tracing::info!(address, old, "removing the old member at this address: its directory was emptied");
                     running.remove(old).await?;
                 }
                 self.add(running, RaftMember { address: address.into(), node: disk_id }).await?
             }
         };
-        self.wait_until_up_to_date(running, id, deadline).await?;
+        self.wait_until_up_to_date(running, id, address, deadline).await?;
         let voters = ChangeMembers::AddVoterIds(BTreeSet::from([id]));
         running.commit_members(voters).await?;
         tracing::info!(address, id, "a member joined");
@@ -185,6 +193,7 @@ impl Group {
         &self,
         running: &RunningRaft,
         id: u64,
+        address: &str,
         deadline: Instant,
     ) -> Result<(), MemberChangeError> {
         let last = running.metrics().last_log_index;
@@ -197,13 +206,55 @@ impl Group {
         if running.raft.wait(Some(patience)).metrics(has_all, "the new member has the whole log").await.is_ok() {
             return Ok(());
         }
+        if self.node_at(address).await.is_ok_and(|node| node.is_member(running.identity.group, id)) {
+            // Its link is slow. Removing it would discard all that it has received. It asks again by itself.
+            return Err(MemberChangeError::Unknown(format!(
+                "{address} is still receiving the data, and gets its vote when it has all"
+            )));
+        }
         running.remove(id).await?;
         let why = "the new node did not receive the whole log in time; it is not a member";
         Err(MemberChangeError::Refused(why.into()))
     }
 
+    /// Refuses to remove a voter unless a majority is alive both with it and without it. Such a change could never be committed,
+    /// and no later write either.
+    async fn check_quorum_without(&self, running: &RunningRaft, removed: u64) -> Result<(), MemberChangeError> {
+        let (own, members) = (running.identity, running.members());
+        let voters: BTreeSet<u64> = members.voter_ids().collect();
+        let remaining = &voters - &BTreeSet::from([removed]);
+        if remaining.is_empty() {
+            return Err(MemberChangeError::refused("the last member cannot be removed"));
+        }
+        let is_enough = |alive: &BTreeSet<u64>| {
+            [&voters, &remaining].iter().all(|set| set.intersection(alive).count() * 2 > set.len())
+        };
+        let others = running.other_addresses();
+        let mut answers: FuturesUnordered<_> = others.iter().map(|address| self.node_at(address)).collect();
+        let mut alive = BTreeSet::from([own.id]);
+        while !is_enough(&alive) {
+            let Some(answer) = answers.next().await else {
+                let dead: Vec<String> =
+                    voters.difference(&alive).filter_map(|id| members.get_node(id)).map(ToString::to_string).collect();
+                return Err(MemberChangeError::Refused(format!(
+                    "this change would leave no living quorum, because these members do not take part: {}. Start or remove them first",
+                    dead.join(", ")
+                )));
+            };
+            alive.extend(
+                answer
+                    .ok()
+                    .and_then(|node| node.identity)
+                    .filter(|theirs| theirs.group == own.group)
+                    .map(|theirs| theirs.id),
+            );
+        }
+        Ok(())
+    }
+
     async fn leave(&self, running: &Arc<RunningRaft>, address: &str) -> Result<u64, MemberChangeError> {
         let (id, _) = running.member_at(address).ok_or_else(|| MemberChangeError::no_member(address))?;
+        self.check_quorum_without(running, id).await?;
         if id == running.identity.id {
             // The next leader removes this one.
             self.transfer(running, "").await?;
@@ -326,6 +377,10 @@ impl MemberChangeError {
                 Self::Refused("no leader is known that a majority follows; start more members".into())
             }
             RaftError::APIError(ClientWriteError::ForwardToLeader(_)) => Self::NotLeader,
+            // A new leader must first commit an entry of its own. The caller asks again in a moment.
+            RaftError::APIError(ClientWriteError::ChangeMembershipError(
+                ChangeMembershipError::UncommittedLeaderLog(_),
+            )) => Self::NotLeader,
             RaftError::APIError(ClientWriteError::LogEntryDiscarded(_)) => {
                 Self::Unknown("another member became the leader meanwhile".into())
             }

@@ -6,7 +6,7 @@ use metrics::{counter, gauge, histogram};
 use roster_engine::node::Reply;
 use roster_runtime::metrics::names;
 
-use crate::raft::{GroupError, Status};
+use crate::raft::{GroupError, GroupProblem, Status};
 
 /// Sets the gauges that describe the state of the group.
 pub fn publish_metrics(status: &Status) {
@@ -15,6 +15,10 @@ pub fn publish_metrics(status: &Status) {
     }
     let member = status.member.clone().unwrap_or_default();
     let flag = |on: bool| f64::from(u8::from(on));
+    for kind in GroupProblem::KINDS {
+        gauge!(names::RAFT_PROBLEM, "kind" => *kind)
+            .set(flag(status.problems.iter().any(|problem| problem.kind() == *kind)));
+    }
     let is_led = member.is_led();
     gauge!(names::RAFT_LEADER).set(flag(member.role == "leader" && is_led));
     gauge!(names::RAFT_HAS_LEADER).set(flag(is_led));

@@ -5,19 +5,29 @@
 //!
 //! Promises:
 //! - An acknowledged change survives a power cut of all nodes.
-//! - If the store fails, this node stops taking part in the group. Everything else on the node keeps working.
+//! - If the store fails, this node stops voting and follows the leader in memory (`read_replica.rs`).
+//! - A node that cannot vouch for its data refuses to answer from it (`cross_check.rs`, `recovery.rs`).
 //!
 //! Start with `propose.rs`: it shows how a change is made. `outbox.rs` sends it to the leader, and `state_machine.rs` applies
 //! it. `bootstrap.rs` shows how a node becomes a member, and `version.rs` how releases work together.
 
 mod applied;
+mod backup;
 mod blocking;
 mod bootstrap;
+mod checkpoint;
+mod client_pool;
 mod codec;
+mod compaction;
 mod consensus;
+mod cross_check;
 mod error;
 mod expiry;
 mod group;
+mod problem;
+mod quarantine;
+mod read_batch;
+mod read_replica;
 
 mod identity;
 mod lifecycle;
@@ -40,6 +50,7 @@ pub mod store;
 pub mod types;
 mod version;
 
+pub use backup::{Backup, BackupContents};
 pub use codec::{decode_entry, encode_entry};
 pub use consensus::{Consensus, MemberChange};
 pub use error::GroupError;
@@ -47,5 +58,7 @@ pub use group::{Bootstrap, Group, PROPOSALS, RaftSettings};
 pub use identity::MemberIdentityError;
 pub use metrics::publish_metrics;
 pub use offline::{recover, restore};
+pub use problem::GroupProblem;
+pub use quarantine::prepare_rejoin;
 pub use status::{KnownMember, MemberStatus, Status};
 pub use version::{VersionFileError, check_version};

@@ -1,9 +1,19 @@
-//! The client side of the group's gRPC service: requests to other members, each with a timeout.
+//! The client side of the group's gRPC service: openraft's requests to other members.
+//!
+//! Openraft's timeouts are ignored, because they do not depend on the size of a request. A request fails when its connection
+//! carries no bytes any more (`peer/mod.rs`). Entries and snapshots have their own connections, so heartbeats and votes do not wait
+//! behind them.
 //!
 //! A new member does not know yet that it is one. It refuses the first request, and then gets its identity from the node that
 //! called it.
 
-use std::{collections::BTreeMap, future::Future, io, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    future::Future,
+    io,
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
 
 use openraft::{
     AnyError, RaftNetworkFactory, RaftNetworkV2,
@@ -14,6 +24,8 @@ use openraft::{
         TransferLeaderResponse, VoteRequest, VoteResponse,
     },
 };
+use parking_lot::Mutex;
+use prost::Message;
 use roster_net::grpc::raft_client::RaftClient;
 use roster_wire::{
     peer::{MessageError, encode_node},
@@ -24,18 +36,17 @@ use roster_wire::{
 };
 use tokio::{sync::mpsc, time::timeout};
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Code, Request, Status, transport::Channel};
+use tonic::{Code, Status, transport::Channel};
 
-use crate::{
-    peer::{MESSAGE_BYTES, PeerDialer},
-    raft::{
-        blocking::off_thread,
-        codec::{decode_log_id, decode_vote, encode_entry, encode_log_id, encode_meta, encode_vote},
-        group::Group,
-        identity::MemberIdentity,
-        store::SnapshotData,
-        types::{LogId, RaftMember, Snapshot, TypeConfig, Vote},
-    },
+use crate::raft::{
+    blocking::off_thread,
+    client_pool::ClientPool,
+    codec::{decode_log_id, decode_vote, encode_entry, encode_log_id, encode_meta, encode_vote},
+    group::RaftSignals,
+    identity::MemberIdentity,
+    lifecycle::StopReason,
+    store::{DAMAGE_ADVICE, SnapshotData},
+    types::{LogId, RaftMember, Snapshot, TypeConfig, Vote},
 };
 
 /// A gRPC client of one member.
@@ -45,48 +56,19 @@ pub(super) type MemberClient = RaftClient<Channel>;
 const PIECE_BYTES: usize = 256 * 1024;
 /// Pieces that are read from the disk ahead of the network.
 const PIECES: usize = 4;
-/// How long a new member may take to accept its identity.
-const ASSIGN_TIMEOUT: Duration = Duration::from_secs(2);
+/// The timeout of a large request is this, and a millisecond for each byte. It only ends the wait for a member whose disk hangs.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(60);
 
-fn client(calls: &dyn PeerDialer, address: &str) -> Result<MemberClient, Status> {
-    let channel = calls.channel(address);
-    let channel = channel.map_err(|illegal| Status::invalid_argument(illegal.to_string()))?;
-    Ok(RaftClient::new(channel).max_decoding_message_size(MESSAGE_BYTES).max_encoding_message_size(MESSAGE_BYTES))
-}
-
-/// Clients for requests that do not come from openraft.
-impl Group {
-    /// A new client of the node at an address, member or not.
-    pub(super) fn client_at(&self, address: &str) -> Result<MemberClient, String> {
-        client(&*self.calls, address).map_err(|status| status.message().to_owned())
-    }
-
-    /// A client of a member. It is kept for the next request.
-    pub(super) fn client_of(&self, member: &RaftMember) -> Result<MemberClient, Status> {
-        let mut clients = self.clients.lock();
-        if let Some((_, client)) = clients.iter().find(|(known, _)| known == member) {
-            return Ok(client.clone());
-        }
-        let client = client(&*self.calls, &member.address)?;
-        clients.push((member.clone(), client.clone()));
-        Ok(client)
-    }
-
-    /// Drops the clients of nodes that are not members any more.
-    pub(super) fn retain_clients(&self, members: &BTreeMap<u64, RaftMember>) {
-        self.clients.lock().retain(|(known, _)| members.values().any(|member| member == known));
-    }
-
-    /// Drops a client after an error, so that the next request opens a new connection.
-    pub(super) fn drop_client(&self, member: &RaftMember) {
-        self.clients.lock().retain(|(known, _)| known != member);
-    }
-}
+/// The highest index that a member has acknowledged, with the vote of this node at that time.
+type AcknowledgedIndex = Arc<Mutex<Option<(Vote, u64)>>>;
 
 /// Creates openraft's connections to members.
 pub(super) struct Network {
-    pub(super) calls: Arc<dyn PeerDialer>,
+    pub(super) control: Arc<ClientPool>,
+    pub(super) signals: Arc<RaftSignals>,
     pub(super) identity: MemberIdentity,
+    /// By the id of the member.
+    pub(super) acknowledged: BTreeMap<u64, AcknowledgedIndex>,
 }
 
 impl RaftNetworkFactory<TypeConfig> for Network {
@@ -94,10 +76,12 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 
     async fn new_client(&mut self, target: u64, member: &RaftMember) -> MemberConnection {
         MemberConnection {
-            calls: self.calls.clone(),
+            control: self.control.clone(),
+            signals: self.signals.clone(),
             target: MemberIdentity { id: target, ..self.identity },
             member: member.clone(),
-            client: None,
+            acknowledged: self.acknowledged.entry(target).or_default().clone(),
+            bulk: None,
             refused: String::new(),
         }
     }
@@ -105,66 +89,62 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 
 /// Openraft's connection to one member. Openraft uses separate ones for heartbeats, entries and snapshots.
 pub(super) struct MemberConnection {
-    calls: Arc<dyn PeerDialer>,
+    control: Arc<ClientPool>,
+    signals: Arc<RaftSignals>,
     target: MemberIdentity,
     member: RaftMember,
-    client: Option<MemberClient>,
+    acknowledged: AcknowledgedIndex,
+    /// The client for entries and snapshots.
+    bulk: Option<MemberClient>,
     /// Why the member last refused its identity. It is logged only when it changes.
     refused: String,
 }
 
 impl MemberConnection {
-    fn client(&mut self) -> Result<MemberClient, Status> {
-        if self.client.is_none() {
-            self.client = Some(client(&*self.calls, &self.member.address)?);
-        }
-        Ok(self.client.clone().expect("set above"))
-    }
-
     fn target(&self) -> Option<proto::Identity> {
         Some(self.target.encode())
     }
 
-    /// Sends a request. Each error becomes `Unreachable`, because openraft then pauses before it tries again.
-    async fn call<T, F>(
-        &mut self,
-        patience: Duration,
-        call: impl FnOnce(MemberClient) -> F,
-    ) -> Result<T, RPCError<TypeConfig>>
+    /// Sends a request of so many bytes on a connection of its own.
+    async fn send_bulk<T, F>(&mut self, bytes: u64, request: impl FnOnce(MemberClient) -> F) -> Result<T, Status>
     where
         F: Future<Output = Result<tonic::Response<T>, Status>>,
     {
-        let client = self.client().map_err(unreachable)?;
-        match timeout(patience, call(client)).await {
-            Ok(Ok(answer)) => Ok(answer.into_inner()),
-            Ok(Err(status)) => {
-                if status.code() == Code::FailedPrecondition {
-                    self.assign_identity().await;
-                }
-                // The node may have moved to another machine. A new client resolves the address again.
-                if status.code() == Code::Unavailable {
-                    self.client = None;
-                }
-                Err(unreachable(status))
-            }
-            Err(_) => Err(unreachable(Status::deadline_exceeded("no answer in time"))),
+        let client = self.bulk.take().map_or_else(|| self.control.connect(&self.member.address), Ok)?;
+        let answer = timeout(TRANSFER_TIMEOUT + Duration::from_millis(bytes), request(client.clone())).await;
+        let answer = answer.map_err(|_| Status::deadline_exceeded("no answer in time"))??;
+        self.bulk = Some(client);
+        Ok(answer.into_inner())
+    }
+
+    /// Turns each error into `Unreachable`, because openraft then pauses before it tries again.
+    async fn finish<T>(&mut self, answer: Result<T, Status>) -> Result<T, RPCError<TypeConfig>> {
+        if answer.as_ref().is_err_and(|status| status.code() == Code::FailedPrecondition) {
+            Box::pin(self.assign_identity()).await;
         }
+        answer.map_err(unreachable)
     }
 
     /// Tells a new member which member it is.
     async fn assign_identity(&mut self) {
-        let Ok(mut client) = self.client() else { return };
         let request = proto::AssignRequest { identity: self.target(), node: Some(encode_node(self.member.node)) };
-        match timeout(ASSIGN_TIMEOUT, client.assign(request)).await {
-            Ok(Ok(answer)) => {
-                let refused = answer.into_inner().refused;
+        let assign = |mut client: MemberClient| async move { client.assign(request).await };
+        match self.control.hedged(&self.member.address, assign).await {
+            Ok(proto::AssignAnswer { refused }) => {
                 if !refused.is_empty() && refused != self.refused {
                     tracing::warn!(member = %self.member.address, refused, "a node refuses to become this member");
                 }
                 self.refused = refused;
             }
-            Ok(Err(status)) => tracing::debug!(member = %self.member.address, %status, "a node got no identity"),
-            Err(_) => {}
+            Err(status) => tracing::debug!(member = %self.member.address, %status, "a node got no identity"),
+        }
+    }
+
+    /// Notes that the member has everything up to `last` on its disk.
+    fn acknowledge(&self, vote: Vote, last: Option<LogId>) {
+        let (mut known, new) = (self.acknowledged.lock(), last.map(|last| (vote, last.index)));
+        if new > *known {
+            *known = new;
         }
     }
 }
@@ -177,20 +157,13 @@ fn illegible(illegal: &MessageError) -> RPCError<TypeConfig> {
     unreachable(io::Error::other(illegal.to_string()))
 }
 
-/// A request whose header has its timeout, so that the other member does not work on it after the caller has given up.
-fn request<T>(message: T, patience: Duration) -> Request<T> {
-    let mut request = Request::new(message);
-    request.set_timeout(patience);
-    request
-}
-
 impl RaftNetworkV2<TypeConfig> for MemberConnection {
     type SnapshotData = SnapshotData;
 
     async fn append_entries(
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
-        option: RPCOption,
+        _: RPCOption,
     ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
         let message = proto::AppendRequest {
             target: self.target(),
@@ -198,28 +171,46 @@ impl RaftNetworkV2<TypeConfig> for MemberConnection {
             previous: rpc.prev_log_id.as_ref().map(encode_log_id),
             entries: rpc.entries.iter().map(encode_entry).collect(),
             committed: rpc.leader_commit.as_ref().map(encode_log_id),
+            acknowledged: self.acknowledged.lock().and_then(|(vote, index)| (vote == rpc.vote).then_some(index)),
         };
-        let patience = option.hard_ttl();
-        let append = |mut client: MemberClient| async move { client.append(request(message, patience)).await };
-        let answer = self.call(patience, append).await?;
+        let answer = match rpc.entries.first() {
+            None if self.bulk.is_none() => {
+                let message = &message;
+                let append = |mut client: MemberClient| async move { client.append(message.clone()).await };
+                Box::pin(self.control.hedged(&self.member.address, append)).await
+            }
+            // Openraft purges nothing that a follower still reads. After an error it sends a snapshot instead.
+            Some(first) if first.log_id.index < self.signals.first_kept.load(Relaxed) => {
+                Err(Status::aborted("the member is too far behind"))
+            }
+            _ => {
+                self.send_bulk(message.encoded_len() as u64, |mut client| async move { client.append(message).await })
+                    .await
+            }
+        };
         let last = rpc.entries.last().map(|entry| entry.log_id).or(rpc.prev_log_id);
-        decode_append(answer, rpc.prev_log_id, last).map_err(|illegal| illegible(&illegal))
+        let result =
+            decode_append(self.finish(answer).await?, rpc.prev_log_id, last).map_err(|illegal| illegible(&illegal))?;
+        if let Ok(last) = result {
+            self.acknowledge(rpc.vote, last);
+        }
+        Ok(result)
     }
 
     async fn vote(
         &mut self,
         rpc: VoteRequest<TypeConfig>,
-        option: RPCOption,
+        _: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.request_vote(rpc, false, option.hard_ttl()).await
+        self.request_vote(rpc, false).await
     }
 
     async fn pre_vote(
         &mut self,
         rpc: VoteRequest<TypeConfig>,
-        option: RPCOption,
+        _: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.request_vote(rpc, true, option.hard_ttl()).await
+        self.request_vote(rpc, true).await
     }
 
     async fn full_snapshot(
@@ -227,18 +218,18 @@ impl RaftNetworkV2<TypeConfig> for MemberConnection {
         vote: Vote,
         snapshot: Snapshot,
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
-        option: RPCOption,
+        _: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         tokio::select! {
             closed = cancel => Err(closed.into()),
-            sent = self.send_snapshot(vote, snapshot, option.hard_ttl()) => Ok(sent?),
+            sent = self.send_snapshot(vote, snapshot) => Ok(sent?),
         }
     }
 
     async fn transfer_leader(
         &mut self,
         rpc: TransferLeaderRequest<TypeConfig>,
-        option: RPCOption,
+        _: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
         let message = proto::TransferRequest {
             target: self.target(),
@@ -246,9 +237,10 @@ impl RaftNetworkV2<TypeConfig> for MemberConnection {
             last: rpc.last_log_id().map(encode_log_id),
             to: *rpc.to_node_id(),
         };
-        let patience = option.hard_ttl();
-        let transfer = |mut client: MemberClient| async move { client.transfer(request(message, patience)).await };
-        let answer = self.call(patience, transfer).await?;
+
+        let transfer = |mut client: MemberClient| async move { client.transfer(message).await };
+        let answer = self.control.hedged(&self.member.address, transfer).await;
+        let answer = self.finish(answer).await?;
         decode_transfer(answer, rpc.from_leader(), rpc.last_log_id()).map_err(|illegal| illegible(&illegal))
     }
 }
@@ -258,7 +250,6 @@ impl MemberConnection {
         &mut self,
         rpc: VoteRequest<TypeConfig>,
         pre: bool,
-        patience: Duration,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let message = proto::VoteRequest {
             target: self.target(),
@@ -267,8 +258,9 @@ impl MemberConnection {
             transfer: rpc.leadership_transfer_from.is_some(),
             pre,
         };
-        let vote = |mut client: MemberClient| async move { client.vote(request(message, patience)).await };
-        let answer = self.call(patience, vote).await?;
+        let vote = |mut client: MemberClient| async move { client.vote(message).await };
+        let answer = self.control.hedged(&self.member.address, vote).await;
+        let answer = self.finish(answer).await?;
         let vote = decode_vote(answer.vote).map_err(|illegal| illegible(&illegal))?;
         Ok(VoteResponse { vote, vote_granted: answer.granted, last_log_id: answer.last.map(decode_log_id) })
     }
@@ -277,17 +269,26 @@ impl MemberConnection {
         &mut self,
         vote: Vote,
         snapshot: Snapshot,
-        patience: Duration,
     ) -> Result<SnapshotResponse<TypeConfig>, RPCError<TypeConfig>> {
         let head = proto::SnapshotHead {
             target: self.target(),
             vote: Some(encode_vote(&vote)),
             meta: Some(encode_meta(&snapshot.meta)),
         };
-        let pieces = pieces(head, snapshot.snapshot);
-        let send = |mut client: MemberClient| async move { client.snapshot(request(pieces, patience)).await };
-        let answer = self.call(patience, send).await?;
-        Ok(SnapshotResponse::new(decode_vote(answer.vote).map_err(|illegal| illegible(&illegal))?))
+        let file = snapshot.snapshot;
+        let pieces = pieces(head, file.clone());
+        let answer = self.send_bulk(file.size(), |mut client| async move { client.snapshot(pieces).await }).await;
+        if answer.as_ref().is_err_and(|status| status.code() == Code::DataLoss)
+            && matches!(off_thread(move || file.is_intact()).await, Ok(false))
+        {
+            self.signals
+                .stop(StopReason::Broken(format!("the newest snapshot of this node is damaged. {DAMAGE_ADVICE}")));
+        }
+        let theirs = decode_vote(self.finish(answer).await?.vote).map_err(|illegal| illegible(&illegal))?;
+        if theirs == vote {
+            self.acknowledge(vote, snapshot.meta.last_log_id);
+        }
+        Ok(SnapshotResponse::new(theirs))
     }
 }
 

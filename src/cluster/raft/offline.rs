@@ -15,16 +15,22 @@ use openraft::{
     storage::{IOFlushed, RaftLogReader, RaftLogStorage, RaftStateMachine},
     type_config::TypeConfigExt,
 };
+use roster_engine::state_machine::State;
 use roster_model::{ClusterVersion, NodeId};
 use roster_runtime::{DataDir, DataDirError, draw_bits, durable};
 use thiserror::Error;
 
 use crate::raft::{
+    backup::BackupContents,
     identity::{IdentityFile, MemberIdentity, MemberIdentityError},
-    store::{Store, StoreError, read_snapshot},
+    quarantine,
+    store::{Medium, OnDisk, Store, StoreError, read_snapshot, salvage},
     types::{Entry, LeaderId, LogId, RaftMember, SnapshotMeta, TypeConfig, Vote},
     version::{VersionFileError, check_version, note_version},
 };
+
+const RECOVERED: &str =
+    "this node is the only member of a new group now: start it, and let the others join with new data directories";
 
 /// Why the command changed nothing.
 #[derive(Debug, Error)]
@@ -70,32 +76,37 @@ pub fn restore<'a>(backup: &'a Path, data: &'a Path, address: &'a str) -> BoxFut
         if dir.exists() {
             return Err(OfflineError::NotEmpty(dir));
         }
-        let beside = durable::beside(&dir);
-        if beside.exists() {
-            std::fs::remove_dir_all(&beside)?;
-        }
-        std::fs::create_dir(&beside)?;
-        durable::sync_parent(&beside)?;
-        let filled = fill(&beside, backup, address).await;
-        if filled.is_err() {
-            // The caller gets the first error. The next restore removes what is left.
-            let _ = std::fs::remove_dir_all(&beside);
-        }
-        let things = filled?;
+        let (state, _) = read_snapshot(backup)?;
+        let things = state.count();
+        let beside = fill_beside(&dir, state, address).await?;
         durable::move_to(&beside, &dir)?;
         Ok(things)
     })
 }
 
+/// Creates the data of a new group in a directory beside `dir`, and returns that directory.
+async fn fill_beside(dir: &Path, state: State, address: &str) -> Result<PathBuf, OfflineError> {
+    let beside = durable::beside(dir);
+    if beside.exists() {
+        std::fs::remove_dir_all(&beside)?;
+    }
+    std::fs::create_dir(&beside)?;
+    durable::sync_parent(&beside)?;
+    let filled = fill(&beside, state, address).await;
+    if filled.is_err() {
+        // The caller gets the first error. The next run removes what is left.
+        let _ = std::fs::remove_dir_all(&beside);
+    }
+    filled.map(|()| beside)
+}
+
 /// Creates the store of a group with one member. The store is closed when this returns.
-async fn fill(dir: &Path, backup: &Path, address: &str) -> Result<usize, OfflineError> {
-    let (state, _) = read_snapshot(backup)?;
+async fn fill(dir: &Path, state: State, address: &str) -> Result<(), OfflineError> {
     let identity = MemberIdentity { group: draw_bits()?, id: 1 };
     let store = Store::open(&dir.join("store"))?;
     let last = LogId::new(LeaderId { term: 1, node_id: identity.id }, 1);
     let members = alone(identity.id, address, IdentityFile::new(dir).disk_id()?)?;
     let meta = SnapshotMeta { last_log_id: Some(last), last_membership: StoredMembership::new(Some(last), members) };
-    let things = state.count();
     note_version(dir, state.version())?;
     let (meta, snapshot) = store.snapshots().write(state, meta).await?;
     // A stopped node has no registry that needs the changes.
@@ -104,20 +115,32 @@ async fn fill(dir: &Path, backup: &Path, address: &str) -> Result<usize, Offline
     log.purge(last).await?;
     log.save_vote(&Vote::new(1, identity.id)).await?;
     IdentityFile::new(dir).store(identity)?;
-    Ok(things)
+    Ok(())
 }
 
 /// Makes a stopped node the only member of a new group, with all data that the node has. A dry run only describes the result.
+///
+/// If files are damaged, it saves what it can read, says what is lost, and keeps the damaged files.
 ///
 /// If it is interrupted, no node starts on the data directory until `recover` is run again.
 pub fn recover<'a>(data: &'a Path, address: &'a str, dry_run: bool) -> BoxFuture<'a, Result<String, OfflineError>> {
     Box::pin(async move {
         let directory = DataDir::open(data)?;
         let dir = directory.raft();
-        check_version(&dir, ClusterVersion::NEWEST)?;
+        let beside = durable::beside(&dir);
+        if !dry_run && !dir.exists() && IdentityFile::new(&beside).load()?.is_some() {
+            // An earlier run was interrupted between its last two steps.
+            durable::move_to(&beside, &dir)?;
+        }
+        let (identity, store) = match open_member(&dir) {
+            Err(
+                OfflineError::Store(StoreError::Damaged { .. })
+                | OfflineError::Identity(MemberIdentityError::Damaged { .. })
+                | OfflineError::Version(VersionFileError::Io(..)),
+            ) => return recover_damaged(&dir, address, dry_run).await,
+            opened => opened?,
+        };
         let file = IdentityFile::new(&dir);
-        let Some(identity) = file.load()? else { return Err(OfflineError::Empty(dir)) };
-        let store = Store::open(&dir.join("store"))?;
         let mut log = store.log();
         let end = log.get_log_state().await?.last_log_id;
         let Some(end) = end else { return Err(OfflineError::Empty(dir)) };
@@ -149,11 +172,68 @@ pub fn recover<'a>(data: &'a Path, address: &'a str, dry_run: bool) -> BoxFuture
         let (flushed, durable) = TypeConfig::oneshot();
         log.append([entry], IOFlushed::signal(flushed)).await?;
         durable.await.map_err(std::io::Error::other)??;
+        log.update_witness().await?;
+        quarantine::clear_marks(&dir)?;
         file.store(MemberIdentity { group: draw_bits()?, ..identity })?;
-        Ok(format!(
-            "{summary}\nthis node is the only member of a new group now: start it, empty the others, and let them join"
-        ))
+        Ok(format!("{summary}\n{RECOVERED}"))
     })
+}
+
+/// Opens the store of a stopped member, with all the checks of a start.
+fn open_member(dir: &Path) -> Result<(MemberIdentity, Store), OfflineError> {
+    check_version(dir, ClusterVersion::NEWEST)?;
+    let (file, store) = (IdentityFile::new(dir), dir.join("store"));
+    let Some(identity) = file.load()? else {
+        return Err(if store.exists() {
+            MemberIdentityError::Damaged { path: dir.to_owned() }.into()
+        } else {
+            OfflineError::Empty(dir.to_owned())
+        });
+    };
+    file.disk_id()?;
+    Ok((identity, OnDisk(store).open()?))
+}
+
+/// Replaces the damaged data in `dir` by a new group with all that can be read.
+async fn recover_damaged(dir: &Path, address: &str, dry_run: bool) -> Result<String, OfflineError> {
+    let saved = salvage(&dir.join("store"))?;
+    let gaps: Vec<String> =
+        saved
+            .lost
+            .iter()
+            .map(|gap| {
+                if gap.end - gap.start == 1 {
+                    gap.start.to_string()
+                } else {
+                    format!("{} to {}", gap.start, gap.end - 1)
+                }
+            })
+            .collect();
+    let mut lines = vec![
+        format!("{} is damaged. This can be read:", dir.display()),
+        BackupContents::of(&saved.applied.state).to_string(),
+    ];
+    if !gaps.is_empty() {
+        lines.push(format!(
+            "lost: the changes in the log entries {}. Values may be missing or old, and deleted ones may be back",
+            gaps.join(", ")
+        ));
+    }
+    if !saved.is_end_known {
+        lines.push("the newest changes may be lost: the file that records the end of the log is damaged".into());
+    } else if gaps.is_empty() {
+        lines.push("no change is lost".into());
+    }
+    if dry_run {
+        lines.push("recover would make this node the only member of a new group. Another member or a backup may have more. Nothing was changed".into());
+    } else {
+        let beside = fill_beside(dir, saved.applied.state, address).await?;
+        let kept = quarantine::set_aside(dir)?;
+        quarantine::clear_marks(dir)?;
+        durable::move_to(&beside, dir)?;
+        lines.push(format!("the damaged files are in {}\n{RECOVERED}", kept.display()));
+    }
+    Ok(lines.join("\n"))
 }
 
 fn alone(id: u64, address: &str, node: NodeId) -> Result<Membership<u64, RaftMember>, OfflineError> {

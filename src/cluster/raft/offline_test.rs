@@ -3,7 +3,6 @@
 use std::{
     fs::{self, File},
     future::{Future, poll_fn},
-    io,
     path::{Path, PathBuf},
     pin::pin,
     process::Command,
@@ -20,6 +19,7 @@ use super::{
     store::Store,
     types::SnapshotMeta,
 };
+use crate::raft::store::encode_snapshot;
 
 const ADDRESS: &str = "127.0.0.1:8848";
 
@@ -47,9 +47,8 @@ fn finished<T>(command: impl Future<Output = Result<T, OfflineError>>) -> T {
 
 /// A backup of a state.
 fn backup(dir: &Path, state: &State) -> PathBuf {
-    let (path, store) = (dir.join("backup"), Store::open(&dir.join("store")).expect("is made"));
-    let mut copy = store.snapshots().copy(state, &SnapshotMeta::default()).expect("is written");
-    io::copy(&mut copy, &mut File::create(&path).expect("a file")).expect("is written");
+    let path = dir.join("backup");
+    encode_snapshot(&mut File::create(&path).expect("a file"), state, &SnapshotMeta::default()).expect("is written");
     path
 }
 

@@ -44,6 +44,8 @@ const BATCH: usize = 256;
 const BATCH_BYTES: usize = 512 << 10;
 /// The most proposals that wait for a request. Beyond that callers get [`Attempt::Busy`].
 const WAITING: usize = 8_192;
+/// A leader with more uncommitted bytes takes no proposals. Otherwise callers could fill its disk faster than a slow link drains it.
+const UNCOMMITTED_BYTES: u64 = 8 << 20;
 
 /// The proposals that wait, and how many requests are under way.
 #[derive(Default)]
@@ -214,7 +216,8 @@ impl Group {
         commands: Vec<Bytes>,
         patience: Duration,
     ) -> Result<Vec<Attempt>, Attempt> {
-        let mut client = self.client_of(leader).map_err(|status| Attempt::Refused(status.message().to_owned()))?;
+        let mut client =
+            self.clients.get(&leader.address).map_err(|status| Attempt::Refused(status.message().to_owned()))?;
         let count = commands.len();
         let target = Some(running.identity.of_member(id));
         let mut request =
@@ -228,13 +231,13 @@ impl Group {
         match status.code() {
             // The request was never sent.
             _ if is_refused(&status) => {
-                self.drop_client(leader);
+                self.clients.retain(|address| address != leader.address);
                 Err(Attempt::NotLeader(None))
             }
             // The node refused the request before it read the proposals.
             Code::FailedPrecondition | Code::PermissionDenied | Code::Unauthenticated => Err(Attempt::NotLeader(None)),
             _ => {
-                self.drop_client(leader);
+                self.clients.retain(|address| address != leader.address);
                 Err(Attempt::Unknown(format!("the request to the leader failed: {}", status.message())))
             }
         }
@@ -276,6 +279,9 @@ impl Group {
         let count = commands.len();
         if count == 0 {
             return Ok(Vec::new());
+        }
+        if running.log.bytes_after(running.log.meta().committed) > UNCOMMITTED_BYTES {
+            return Err(Attempt::Busy);
         }
         let Ok(_counted) = self.leader_proposals.try_acquire_many(count as u32) else { return Err(Attempt::Busy) };
         #[cfg(feature = "failpoints")]

@@ -7,7 +7,7 @@
 //! - If the caller is told that nothing changed, then nothing did and nothing will. Otherwise the caller is told that the
 //!   outcome is unknown.
 
-use std::{fmt, fs::File, sync::Arc, time::Duration};
+use std::{fmt, sync::Arc, time::Duration};
 
 use openraft::{
     ReadPolicy,
@@ -17,7 +17,7 @@ use roster_engine::{
     node::{Input, Reply},
     state_machine::State,
 };
-use roster_model::{CommittedKey, ExpiredValue, MetadataOperation, Outcome, Proposal, limits::OPERATION_TIMEOUT};
+use roster_model::{CommittedKey, ExpiredValue, MetadataOperation, Outcome, Proposal};
 use roster_wire::{
     proto::{
         raft as proto,
@@ -29,10 +29,12 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::raft::{
     Consensus, GroupError, MemberChange, Status,
-    blocking::off_thread,
+    applied::SharedAppliedState,
+    backup::{Backup, stream_state},
+    checkpoint::Checkpoint,
     group::{Group, RunningRaft},
+    identity::MemberIdentity,
     metrics,
-    types::RaftMember,
 };
 
 /// Pause before the first retry. It doubles up to the longest. An election takes about a second.
@@ -41,6 +43,8 @@ const LONGEST_PAUSE: Duration = Duration::from_millis(100);
 /// Timeout of one request to the leader. A live leader answers much faster.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(1_000);
 
+/// For so many bytes, a proposal may take one more millisecond. The largest config gets 21 s, within the default `http_timeout`.
+const BYTES_PER_MILLISECOND: u64 = 50;
 /// Why a node refuses a request while it lacks committed changes.
 const BEHIND: &str = "this node has not caught up yet";
 /// Why the outcome of a committed proposal can be unknown.
@@ -59,6 +63,25 @@ pub(super) enum Attempt {
     Refused(String),
     /// Nothing was proposed, because too many proposals are under way.
     Busy,
+}
+
+/// The leader's answer to a read: the local state is current once it has applied `index`.
+#[derive(Clone)]
+pub(super) struct ReadIndex {
+    pub(super) shared: Arc<SharedAppliedState>,
+    pub(super) index: u64,
+    /// What the leader had applied when it answered.
+    leader: Checkpoint,
+}
+
+impl ReadIndex {
+    /// Fails if the local state differs from that of the leader. To be called when `index` is applied.
+    pub(super) fn check(&self) -> Result<(), Attempt> {
+        if self.shared.contradicts(self.leader) {
+            return Err(Attempt::Refused("the data of this node differs from that of the leader".into()));
+        }
+        Ok(())
+    }
 }
 
 impl fmt::Display for Attempt {
@@ -113,46 +136,62 @@ impl Consensus for Group {
         running.raft.trigger().snapshot().await.map_err(|fatal| GroupError::Unavailable(fatal.to_string()))
     }
 
-    async fn backup(&self) -> Result<File, GroupError> {
-        let running = self.running().map_err(GroupError::Unavailable)?;
-        // Only one at a time. Otherwise callers that give up and try again would fill the disk.
+    async fn backup(&self) -> Result<Backup, GroupError> {
+        // Only one at a time, because each takes a thread and keeps an old state in memory.
         let lock = self.backing_up.clone().try_lock_owned().map_err(|_| GroupError::Busy)?;
-        let (applied, snapshots) = (running.shared.current(), running.snapshots.clone());
-        let writing = off_thread(move || {
-            let _lock = lock;
-            snapshots.copy(&applied.state, &applied.meta)
-        });
-        let written = timeout(OPERATION_TIMEOUT, writing).await;
-        let written = written.map_err(|_| GroupError::Unavailable("the disk is too slow".into()))?;
-        let unavailable = |error: &dyn fmt::Display| GroupError::Unavailable(error.to_string());
-        written.map_err(|panic| unavailable(&panic))?.map_err(|error| unavailable(&error))
+        let confirmed = self.confirm_current().await;
+        let applied =
+            self.applied().map(|shared| shared.current()).filter(|applied| applied.meta.last_log_id.is_some());
+        let applied =
+            applied.ok_or_else(|| GroupError::Unavailable(self.running().err().unwrap_or_else(|| BEHIND.into())))?;
+        let doubt = self.problems.lock().iter().find(|problem| problem.stops_serving()).map(ToString::to_string);
+        let warning = doubt.or(confirmed.err().map(|why| why.to_string()));
+        Ok(Backup { chunks: stream_state(applied, lock), warning })
+    }
+
+    fn has_leader(&self) -> bool {
+        self.running().map_or_else(|_| self.replica_source.lock().is_some(), |running| running.is_led())
     }
 
     async fn catch_up(&self) -> Result<(), GroupError> {
+        self.confirm_current().await.map_err(|failed| self.unavailable(&failed.to_string()))
+    }
+}
+
+impl Group {
+    /// Returns once this node has applied all that was committed before the call.
+    async fn confirm_current(&self) -> Result<(), Attempt> {
         let deadline = Instant::now() + self.settings.write_deadline;
         let mut pause = FIRST_PAUSE;
         loop {
-            let failed = match timeout_at(deadline, self.read_index()).await {
-                Ok(Ok((running, index))) => match timeout_at(deadline, running.shared.wait_applied(index)).await {
-                    Ok(()) => return Ok(()),
+            let group = self.arc();
+            let request = async move { Box::pin(group.read_index()).await };
+            let failed = match timeout_at(deadline, self.reads.share(request)).await {
+                Ok(Some(Ok(read))) => match timeout_at(deadline, read.shared.wait_applied(read.index)).await {
+                    Ok(()) => return read.check(),
                     Err(_) => Attempt::Refused(BEHIND.into()),
                 },
-                Ok(Err(failed)) => failed,
-                Err(_) => Attempt::NotLeader(None),
+                Ok(Some(Err(failed))) => failed,
+                Ok(None) | Err(_) => Attempt::NotLeader(None),
             };
             if Instant::now() + pause >= deadline {
-                return Err(GroupError::Unavailable(failed.to_string()));
+                return Err(failed);
             }
             sleep(pause).await;
             pause = LONGEST_PAUSE.min(pause * 2);
         }
     }
-}
 
-impl Group {
+    /// The error for a caller. It names a changed address, because nobody would guess that cause.
+    fn unavailable(&self, why: &str) -> GroupError {
+        let cause =
+            self.running().ok().filter(|running| !running.is_led()).and_then(|running| self.changed_address(&running));
+        GroupError::Unavailable(cause.map_or_else(|| why.to_owned(), |cause| format!("{why}: {cause}")))
+    }
+
     async fn check_and_propose(&self, proposal: Proposal) -> Result<Reply, GroupError> {
         let deadline = Instant::now() + self.settings.write_deadline;
-        if timeout_at(deadline, self.recovered()).await.is_err() {
+        if timeout_at(deadline, self.recovery.decided()).await.is_err() {
             let why = self.running().err();
             return Err(GroupError::Unavailable(why.unwrap_or_else(|| BEHIND.into())));
         }
@@ -180,12 +219,14 @@ impl Group {
     pub(super) async fn commit(&self, proposal: &Proposal, deadline: Instant) -> Result<Outcome, GroupError> {
         let pending = self.ids.next();
         let command = encode_command(&pending.id, proposal);
+        // A retry would send the same bytes again, and add them to the log again. So a large proposal gets the time for them.
+        let transfer = Duration::from_millis(command.len() as u64 / BYTES_PER_MILLISECOND);
         let (mut pause, mut maybe_proposed) = (FIRST_PAUSE, None);
         loop {
-            let last = match self.attempt(&command, deadline.min(Instant::now() + ATTEMPT_TIMEOUT)).await {
+            let last = match self.attempt(&command, deadline.min(Instant::now() + ATTEMPT_TIMEOUT) + transfer).await {
                 Attempt::Committed(Outcome::Late, _) => return Err(GroupError::Unknown(LATE.into())),
                 Attempt::Committed(outcome, index) => {
-                    self.wait_until_applied(index, deadline).await?;
+                    self.wait_until_applied(index, deadline + transfer).await?;
                     return Ok(outcome);
                 }
                 Attempt::Unknown(why) => {
@@ -197,7 +238,7 @@ impl Group {
             if self.is_out() || Instant::now() + pause >= deadline {
                 return Err(match maybe_proposed {
                     Some(why) => GroupError::Unknown(why),
-                    None => GroupError::Unavailable(last),
+                    None => self.unavailable(&last),
                 });
             }
             sleep(pause.mul_f64(self.jitter())).await;
@@ -215,36 +256,49 @@ impl Group {
 
     /// Asks the leader for the index of the last committed log entry. A node that has applied it shows every change that was
     /// acknowledged before this call.
-    pub(super) async fn read_index(&self) -> Result<(Arc<RunningRaft>, u64), Attempt> {
-        let running = self.running().map_err(Attempt::Refused)?;
-        let Some((id, leader)) = running.leader() else { return Err(Attempt::NotLeader(None)) };
-        let asked = async {
-            if id == running.identity.id {
-                running.read_index().await
-            } else {
-                self.request_read_index(&running, id, &leader).await
+    pub(super) async fn read_index(&self) -> Result<ReadIndex, Attempt> {
+        let running = match self.running() {
+            Ok(running) => running,
+            Err(why) => {
+                let (source, shared) =
+                    self.replica_source.lock().clone().zip(self.applied()).ok_or(Attempt::Refused(why))?;
+                return self.request_read_index(shared, source.identity, &source.address).await;
             }
         };
-        let index = tokio::select! {
-            biased;
-            index = asked => index?,
-            () = running.another_leads(id) => return Err(Attempt::NotLeader(None)),
+        let Some((id, leader)) = running.leader() else { return Err(Attempt::NotLeader(None)) };
+        let shared = running.shared.clone();
+        let asked = async {
+            if id == running.identity.id {
+                Ok(ReadIndex { index: running.read_index().await?, leader: shared.checkpoint(), shared })
+            } else {
+                self.request_read_index(shared, MemberIdentity { id, ..running.identity }, &leader.address).await
+            }
         };
-        Ok((running, index))
+        tokio::select! {
+            biased;
+            read = asked => read,
+            () = running.another_leads(id) => Err(Attempt::NotLeader(None)),
+        }
     }
 
-    async fn request_read_index(&self, running: &RunningRaft, id: u64, leader: &RaftMember) -> Result<u64, Attempt> {
+    async fn request_read_index(
+        &self,
+        shared: Arc<SharedAppliedState>,
+        leader: MemberIdentity,
+        address: &str,
+    ) -> Result<ReadIndex, Attempt> {
         use read_index_answer::Result as Answer;
         let refused = |why: &str| Attempt::Refused(why.to_owned());
-        let mut client = self.client_of(leader).map_err(|status| refused(status.message()))?;
-        let request = proto::ReadIndexRequest { target: Some(running.identity.of_member(id)) };
-        let answered = timeout(ATTEMPT_TIMEOUT, client.read_index(request)).await;
-        let answer = answered.map_err(|_| refused("the leader did not answer in time"))?.map_err(|status| {
-            self.drop_client(leader);
-            refused(status.message())
-        })?;
-        match answer.into_inner().result {
-            Some(Answer::Index(index)) => Ok(index),
+        let request = proto::ReadIndexRequest { target: Some(leader.encode()) };
+        let answer = self.clients.hedged(address, |mut client| async move { client.read_index(request).await });
+        let answer = timeout(self.settings.write_deadline, answer)
+            .await
+            .map_err(|_| refused("the leader did not answer in time"))?;
+        let answer = answer.map_err(|status| refused(status.message()))?;
+        match answer.result {
+            Some(Answer::Index(index)) => {
+                Ok(ReadIndex { shared, index, leader: answer.applied.map(Checkpoint::decode).unwrap_or_default() })
+            }
             Some(Answer::NotLeader(other)) => Err(Attempt::NotLeader(other.leader)),
             Some(Answer::Failed(why)) => Err(Attempt::Refused(why)),
             None => Err(refused("the leader's answer cannot be decoded")),

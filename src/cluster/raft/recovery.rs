@@ -3,7 +3,7 @@
 //! Promises that a node which finds a leader never says that something does not exist before it has applied all that was
 //! committed when it asked. A node that finds no leader for a while answers with what it has: the majority may be lost for good.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use roster_engine::node::Input;
@@ -12,32 +12,49 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-use crate::raft::{group::Group, lifecycle::feed_node};
+use crate::raft::{GroupProblem, group::Group, lifecycle::feed_node, quarantine};
 
 /// How often the leader is asked until this node has caught up.
 const PAUSE: Duration = Duration::from_millis(100);
 
+/// Whether this node answers from its persistent data.
+#[derive(Clone, Default, PartialEq, Eq)]
+struct Availability {
+    is_catching_up: bool,
+    /// Why the data cannot be trusted, however long a caller waits.
+    refusal: Option<Arc<str>>,
+}
+
 pub(super) struct Recovery {
-    is_finished: watch::Sender<bool>,
+    availability: watch::Sender<Availability>,
     /// When this node last found a leader.
     leader_found: Mutex<Instant>,
 }
 
 impl Default for Recovery {
     fn default() -> Self {
-        Self { is_finished: watch::Sender::new(true), leader_found: Mutex::new(Instant::now()) }
+        Self { availability: watch::Sender::default(), leader_found: Mutex::new(Instant::now()) }
     }
 }
 
 impl Recovery {
     pub(super) fn is_finished(&self) -> bool {
-        *self.is_finished.borrow()
+        *self.availability.borrow() == Availability::default()
     }
 
-    /// Returns when this node has caught up, or has given up finding a leader.
+    /// Returns when this node answers: it has caught up, or has given up finding a leader.
     pub(super) async fn finished(&self) {
+        self.wait_for(|now| *now == Availability::default()).await;
+    }
+
+    /// Returns when this node answers, or has a reason to refuse.
+    pub(super) async fn decided(&self) {
+        self.wait_for(|now| !now.is_catching_up || now.refusal.is_some()).await;
+    }
+
+    async fn wait_for(&self, condition: fn(&Availability) -> bool) {
         // This fails only without a sender, and `self` holds it.
-        let _ = self.is_finished.subscribe().wait_for(|is_finished| *is_finished).await;
+        let _ = self.availability.subscribe().wait_for(condition).await;
     }
 
     /// To be called whenever this node finds a leader that it can catch up from.
@@ -48,36 +65,84 @@ impl Recovery {
 
 impl Group {
     pub(super) fn set_recovering(&self, recovering: bool) {
-        if self.recovery.is_finished() == recovering {
-            feed_node(&self.runtime, Input::Recovering(recovering));
-            self.recovery.is_finished.send_replace(!recovering);
+        self.change_availability(|now| now.is_catching_up = recovering);
+    }
+
+    /// Makes this node refuse reads and writes of persistent data with this reason, or ends that.
+    pub(super) fn set_refusal(&self, why: Option<&str>) {
+        self.change_availability(|now| now.refusal = why.map(Into::into));
+    }
+
+    /// Returns when this node has no reason to refuse its persistent data. It may still be catching up.
+    pub async fn trusts_data(&self) {
+        self.recovery.wait_for(|now| now.refusal.is_none()).await;
+    }
+
+    /// Returns the next time that this node stops serving persistent data. Its clients should then move to other nodes.
+    pub async fn stopped_serving(&self) {
+        self.recovery.finished().await;
+        self.recovery.wait_for(|now| now.refusal.is_some()).await;
+    }
+
+    /// Replaces the known problems, and refuses persistent data if one of them demands it.
+    pub(super) fn set_problems(&self, problems: Vec<GroupProblem>) {
+        let reason = problems.iter().find(|problem| problem.stops_serving()).cloned();
+        let before = std::mem::replace(&mut *self.problems.lock(), problems);
+        if let Some(problem) = reason.as_ref().filter(|problem| !before.contains(problem)) {
+            tracing::error!("this node does not serve persistent data: {problem}");
         }
+        self.set_refusal(reason.map(|problem| problem.to_string()).as_deref());
+    }
+
+    fn change_availability(&self, change: impl FnOnce(&mut Availability)) {
+        self.recovery.availability.send_if_modified(|now| {
+            let before = now.clone();
+            change(now);
+            if *now != before {
+                feed_node(
+                    &self.runtime,
+                    now.refusal.clone().map_or(Input::Recovering(now.is_catching_up), Input::Unavailable),
+                );
+            }
+            *now != before
+        });
     }
 
     /// Asks the leader which log entry is committed, and applies everything up to it. Never returns.
     pub(super) async fn recover(&self) {
         let mut committed = None;
         loop {
-            if let Ok((_, index)) = self.read_index().await {
-                committed.get_or_insert(index);
+            if let Ok(read) = self.read_index().await {
+                committed.get_or_insert(read);
                 self.recovery.found_leader();
-            } else if self.is_receiving_first_data() {
+            } else if self.is_receiving_first_data() || quarantine::is_rejoining(&self.bootstrap.dir) {
                 self.recovery.found_leader();
             }
             let caught_up = async {
-                match (committed, self.running()) {
-                    (Some(index), Ok(running)) => running.shared.wait_applied(index).await,
-                    _ => std::future::pending().await,
+                if let Some(read) = &committed {
+                    read.shared.wait_applied(read.index).await;
+                    if read.check().is_ok() {
+                        return;
+                    }
+                    // `cross_check.rs` decides who is wrong. It may be the leader, so the next one is asked again.
+                    committed = None;
                 }
+                std::future::pending::<()>().await;
             };
             if timeout(PAUSE, caught_up).await.is_ok() {
                 self.first_version().await;
+                if let Ok(running) = self.running() {
+                    self.cross_check_if_minority(&running).await;
+                }
                 self.set_recovering(false);
                 return std::future::pending().await;
             }
             let has_leader = self.recovery.leader_found.lock().elapsed() < self.settings.recovery;
-            if !has_leader && !self.recovery.is_finished() {
+            if !has_leader && self.recovery.availability.borrow().is_catching_up {
                 tracing::warn!("no leader found: persistent instances are shown as they were when this node stopped");
+                if let Some(problem) = self.running().ok().and_then(|running| self.changed_address(&running)) {
+                    tracing::warn!("{problem}");
+                }
             }
             self.set_recovering(has_leader);
         }

@@ -5,6 +5,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use futures_util::{TryStreamExt, stream::BoxStream};
 use openraft::raft::{AppendEntriesRequest, AppendError, TransferLeaderError, TransferLeaderRequest, VoteRequest};
 use roster_model::{NodeId, limits::OPERATION_TIMEOUT};
 use roster_net::grpc::raft_server::{Raft, RaftServer};
@@ -21,7 +22,9 @@ use tonic::{Request, Response, Status, Streaming};
 use crate::{
     peer::{MESSAGE_BYTES, invalid_message},
     raft::{
+        backup::stream_state,
         blocking::off_thread,
+        checkpoint::Checkpoint,
         codec::{decode_entry, decode_log_id, decode_meta, decode_vote, encode_log_id, encode_vote},
         group::{Group, Participation, RunningRaft, STARTING},
         identity::MemberIdentity,
@@ -46,11 +49,18 @@ impl RaftService {
     fn raft_of(&self, target: Option<proto::Identity>) -> Result<Arc<RunningRaft>, Status> {
         let target = MemberIdentity::decode(target).map_err(invalid_message)?;
         let running = self.0.running().map_err(Status::failed_precondition)?;
+        if running.signals.stop_reason.initialized() {
+            return Err(stopping());
+        }
         if running.identity != target {
             return Err(Status::failed_precondition("this node is another member, or belongs to another group"));
         }
         Ok(running)
     }
+}
+
+fn stopping() -> Status {
+    Status::unavailable("this node is leaving raft")
 }
 
 fn internal(error: impl std::fmt::Display) -> Status {
@@ -59,7 +69,7 @@ fn internal(error: impl std::fmt::Display) -> Status {
 
 #[tonic::async_trait]
 impl Raft for RaftService {
-    async fn status(&self, _: Request<proto::StatusRequest>) -> Result<Response<proto::StatusAnswer>, Status> {
+    async fn status(&self, request: Request<proto::StatusRequest>) -> Result<Response<proto::StatusAnswer>, Status> {
         let group = &self.0;
         let mut answer = proto::StatusAnswer {
             initial_members: group.initial_members().iter().map(ToString::to_string).collect(),
@@ -77,9 +87,18 @@ impl Raft for RaftService {
             Participation::Running(running) => {
                 answer.identity = Some(running.identity.encode());
                 answer.has_data = running.has_data();
+                answer.is_leaderless = !running.is_led();
+                answer.applied = Some(running.shared.checkpoint().encode());
+                answer.contradicts = request
+                    .into_inner()
+                    .applied
+                    .is_some_and(|theirs| running.shared.contradicts(Checkpoint::decode(theirs)));
                 answer.version = running.shared.version().0;
                 answer.leader = running.leader().map_or_else(String::new, |(_, leader)| leader.address.into());
-                (answer.members_at, answer.members) = running.committed_members();
+                let committed = running.metrics().committed_membership_config;
+                answer.members_at = committed.log_id().map_or(0, |at| at.index);
+                (answer.members, answer.addresses) =
+                    committed.nodes().map(|(id, member)| (*id, member.to_string())).unzip();
             }
         }
         Ok(Response::new(answer))
@@ -108,6 +127,10 @@ impl Raft for RaftService {
                 .map_err(invalid_message)?,
             leader_commit: request.committed.map(decode_log_id),
         };
+        let entries = rpc.entries.iter().map(|entry| entry.log_id).chain(rpc.prev_log_id).chain(rpc.leader_commit);
+        if !running.check_leader(rpc.vote, entries, request.acknowledged) {
+            return Err(stopping());
+        }
         let result = running.raft.append_entries(rpc).await.map_err(internal)?;
         if !matches!(result, Err(AppendError::HigherVote(_))) {
             *running.followed.lock() = Some(Instant::now());
@@ -151,6 +174,9 @@ impl Raft for RaftService {
         let running = self.raft_of(head.target)?;
         let vote = decode_vote(head.vote).map_err(invalid_message)?;
         let meta = decode_meta(head.meta).map_err(invalid_message)?;
+        if !running.check_leader(vote, meta.last_log_id.into_iter(), None) {
+            return Err(stopping());
+        }
         let snapshots = running.snapshots.clone();
         let mut receiving = off_thread(move || snapshots.receive()).await.map_err(internal)?.map_err(internal)?;
         while let Some(piece) = pieces.message().await? {
@@ -161,6 +187,9 @@ impl Raft for RaftService {
             receiving = written.map_err(internal)?.map_err(internal)?;
         }
         let snapshot = receiving.finish();
+        // Openraft stops if it cannot install a snapshot. The sender's fault must not do that to this node.
+        let snapshot = off_thread(move || snapshot.is_intact().then_some(snapshot)).await.map_err(internal)?;
+        let snapshot = snapshot.ok_or_else(|| Status::data_loss("the snapshot is incomplete or damaged"))?;
         let answer = running.raft.install_full_snapshot(vote, Snapshot { meta, snapshot }).await.map_err(internal)?;
         Ok(Response::new(proto::SnapshotAnswer { vote: Some(encode_vote(&answer.vote)) }))
     }
@@ -198,12 +227,34 @@ impl Raft for RaftService {
     ) -> Result<Response<proto::ReadIndexAnswer>, Status> {
         use read_index_answer::Result as Answer;
         let running = self.raft_of(request.into_inner().target)?;
+        // Before the index is read, so that the caller has applied this entry when it compares.
+        let applied = Some(running.shared.checkpoint().encode());
         let result = match running.read_index().await {
             Ok(index) => Answer::Index(index),
             Err(Attempt::NotLeader(leader)) => Answer::NotLeader(proto::NotLeader { leader }),
             Err(other) => Answer::Failed(other.to_string()),
         };
-        Ok(Response::new(proto::ReadIndexAnswer { result: Some(result) }))
+        Ok(Response::new(proto::ReadIndexAnswer { result: Some(result), applied }))
+    }
+
+    async fn fetch(&self, request: Request<proto::FetchRequest>) -> Result<Response<proto::FetchAnswer>, Status> {
+        let request = request.into_inner();
+        let running = self.raft_of(request.target)?;
+        if !running.raft.is_leader() || !running.is_led() {
+            return Err(Status::unavailable("this node does not lead"));
+        }
+        running.entries_after(request.applied.map(Checkpoint::decode).unwrap_or_default()).await.map(Response::new)
+    }
+
+    type DownloadStream = BoxStream<'static, Result<proto::SnapshotPiece, Status>>;
+
+    async fn download(
+        &self,
+        request: Request<proto::DownloadRequest>,
+    ) -> Result<Response<Self::DownloadStream>, Status> {
+        let chunks = stream_state(self.raft_of(request.into_inner().target)?.shared.current(), ());
+        let pieces = chunks.map_ok(|bytes| proto::SnapshotPiece { piece: Some(Piece::Bytes(bytes)) });
+        Ok(Response::new(Box::pin(pieces.map_err(internal))))
     }
 
     async fn change(&self, request: Request<proto::ChangeRequest>) -> Result<Response<proto::ChangeAnswer>, Status> {

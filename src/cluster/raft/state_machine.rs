@@ -123,13 +123,12 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             let what = format!("its last entry or its members differ from what the leader announced: {read}");
             return Err(StoreError::Snapshot { from: "the snapshot of the leader".into(), what }.into());
         }
-        let (applied, old, new) = (self.applied.clone(), self.shared.current(), AppliedState { state, meta: read });
+        let (applied, new) = (self.applied.clone(), AppliedState { state, meta: read });
         let (shared, listener) = (self.shared.clone(), self.listener.clone());
         // Comparing, showing and freeing a whole state may take seconds.
         let replaced = off_thread(move || {
             applied.replace(new.meta.last_log_id)?;
-            let changes = old.state.differences(&new.state);
-            shared.replace(new, || listener(changes));
+            shared.replace(new, &*listener);
             Ok::<_, StoreError>(())
         });
         Ok(replaced.await??)

@@ -1,9 +1,15 @@
 //! The state of the raft group as this node sees it, for operators and metrics.
 
 use openraft::{Instant, ServerState};
+use openraft_rt::WatchReceiver;
 use roster_model::{ClusterVersion, Millis, NodeId};
 
-use crate::raft::group::{Group, Participation, RaftSettings, RunningRaft, STARTING};
+use crate::raft::{
+    GroupProblem,
+    group::{Group, Participation, RaftSettings, RunningRaft, STARTING},
+    quarantine,
+    types::RaftMetrics,
+};
 
 /// How this node takes part in the group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -14,6 +20,8 @@ pub struct Status {
     pub why: String,
     /// Only if this node is a member.
     pub member: Option<MemberStatus>,
+    /// What this node has found wrong.
+    pub problems: Vec<GroupProblem>,
 }
 
 /// What a member knows.
@@ -85,31 +93,72 @@ impl MemberStatus {
 impl Group {
     /// The state of the group as this node sees it.
     pub(crate) fn status(&self) -> Status {
-        match self.part() {
+        let mut problems = self.problems.lock().clone();
+        let (part, why, member) = match self.part() {
             Participation::Running(running) => {
-                Status { part: "member", why: String::new(), member: Some(running.status(&self.settings)) }
+                // For a node that stays alone, the stored address does not matter.
+                if !running.other_addresses().is_empty() || self.bootstrap.seeds.len() > 1 {
+                    problems.extend(self.changed_address(&running));
+                }
+                ("member", String::new(), Some(running.status(&self.settings)))
             }
-            Participation::Starting => Status { part: "waiting", why: STARTING.into(), member: None },
-            Participation::Waiting(why) => Status { part: "waiting", why, member: None },
-            Participation::Broken(why) => Status { part: "broken", why, member: None },
-            Participation::Removed => {
-                Status { part: "removed", why: "the group removed this node".into(), member: None }
-            }
+            Participation::Starting => ("waiting", STARTING.into(), None),
+            Participation::Waiting(why) => ("waiting", why, None),
+            Participation::Broken(why) => ("broken", why, None),
+            Participation::Removed => ("removed", "the group removed this node".into(), None),
+        };
+        if member.as_ref().is_none_or(MemberStatus::is_led) {
+            // The last check of the other nodes is outdated.
+            problems.retain(|problem| !matches!(problem, GroupProblem::NoQuorum(_) | GroupProblem::LostDisks(_)));
         }
+        let disk = rustix::fs::statvfs(&self.bootstrap.dir).ok();
+        problems
+            .extend(disk.and_then(|disk| nearly_full(disk.f_bavail * disk.f_frsize, disk.f_blocks * disk.f_frsize)));
+        problems.extend(
+            Some(quarantine::directory(&self.bootstrap.dir)).filter(|dir| dir.exists()).map(GroupProblem::Quarantine),
+        );
+        Status { part, why, member, problems }
+    }
+
+    /// The problem if the membership has another address for this node than the one of this run.
+    pub(super) fn changed_address(&self, running: &RunningRaft) -> Option<GroupProblem> {
+        let (stored, current) = (running.members().get_node(&running.identity.id)?.address.clone(), self.address());
+        (stored != current).then_some(GroupProblem::AddressChanged { stored, current })
     }
 }
 
+/// A disk is nearly full with less than a tenth of its bytes free, unless that is more than the log and a snapshot need.
+fn nearly_full(free: u64, total: u64) -> Option<GroupProblem> {
+    const ENOUGH: u64 = 1 << 30;
+    (free < ENOUGH.min(total / 10)).then_some(GroupProblem::DiskNearlyFull(free))
+}
+
 impl RunningRaft {
+    /// Like [`MemberStatus::is_led`], without the cost of a whole status.
+    pub(super) fn is_led(&self) -> bool {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let ago = if metrics.state.is_leader() { self.quorum_ago(&metrics) } else { self.leader_ago() };
+        metrics.current_leader.is_some() && ago.is_some_and(|ago| ago <= FOLLOWED_MILLIS)
+    }
+
+    fn quorum_ago(&self, metrics: &RaftMetrics) -> Option<Millis> {
+        match metrics.state {
+            // Without followers there are no heartbeats (`lifecycle.rs`).
+            ServerState::Leader if metrics.membership_config.voter_ids().eq([self.identity.id]) => Some(0),
+            _ => metrics.last_quorum_acked.map(|at| Instant::elapsed(&*at).as_millis() as Millis),
+        }
+    }
+
+    fn leader_ago(&self) -> Option<Millis> {
+        self.followed.lock().map(|at| at.elapsed().as_millis() as Millis)
+    }
+
     fn status(&self, settings: &RaftSettings) -> MemberStatus {
         let metrics = self.metrics();
         let applied = self.shared.current();
-        let voters: Vec<u64> = metrics.membership_config.voter_ids().collect();
+
         let matched = |id: &u64| metrics.replication.as_ref()?.get(id)?.as_ref().map(|matched| matched.index);
-        let quorum_ago = match metrics.state {
-            // Without followers there are no heartbeats (`lifecycle.rs`).
-            ServerState::Leader if voters == [self.identity.id] => Some(0),
-            _ => metrics.last_quorum_acked.map(|at| Instant::elapsed(&*at).as_millis() as Millis),
-        };
         let members = metrics.membership_config.nodes().map(|(id, member)| KnownMember {
             id: *id,
             address: member.address.to_string(),
@@ -129,8 +178,8 @@ impl RunningRaft {
             },
             term: metrics.current_term,
             leader: self.leader().map(|(_, leader)| leader.address.into()),
-            quorum_ago,
-            leader_ago: self.followed.lock().map(|at| at.elapsed().as_millis() as Millis),
+            quorum_ago: self.quorum_ago(&metrics),
+            leader_ago: self.leader_ago(),
             last: metrics.last_log_index,
             committed: metrics.local_committed.map(|id| id.index),
             applied: applied.meta.last_log_id.map(|last| last.index),
@@ -148,6 +197,13 @@ impl RunningRaft {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_disk_is_nearly_full_by_share_and_by_bytes() {
+        let is_reported = |free: u64, total: u64| nearly_full(free << 20, total << 20).is_some();
+        assert!(is_reported(5, 64) && is_reported(900, 1_000_000));
+        assert!(!is_reported(30, 64) && !is_reported(2_000, 1_000_000));
+    }
 
     #[test]
     fn a_dead_leader_does_not_count() {

@@ -21,6 +21,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::raft::{
     blocking::off_thread,
     group::{Group, RunningRaft},
+    store::DAMAGE_ADVICE,
 };
 
 const NAME: &str = "version";
@@ -48,7 +49,7 @@ fn load(dir: &Path) -> Result<ClusterVersion, VersionFileError> {
     let failed = |cause| VersionFileError::Io(dir.join(NAME), cause);
     let Some(line) = durable::read(&dir.join(NAME)).map_err(failed)? else { return Ok(ClusterVersion::FIRST) };
     let version = durable::unseal(&line).and_then(|line| line.strip_prefix(PREFIX)?.parse().ok());
-    version.map(ClusterVersion).ok_or_else(|| failed(io::Error::other("it is damaged")))
+    version.map(ClusterVersion).ok_or_else(|| failed(io::Error::other(format!("it is damaged. {DAMAGE_ADVICE}"))))
 }
 
 /// Notes the version, unless the file has that or a newer one. Durable when this returns.
@@ -141,7 +142,7 @@ impl Group {
 
     /// A newer version, or the members that prevent it. One that does not answer may come back with an old binary.
     async fn version_allowed_by_all(&self, running: &RunningRaft) -> Result<ClusterVersion, Vec<CompactString>> {
-        let (answers, silent) = self.ask_other_members(running).await;
+        let (answers, silent) = self.ask_all(running.other_addresses(), None).await;
         let older = answers.iter().filter(|other| other.allowed_version <= running.shared.version());
         let against: Vec<_> =
             older.map(|other| other.address.clone()).chain(silent.into_iter().map(|(address, _)| address)).collect();

@@ -347,6 +347,8 @@ operations! {
     WriteSnapshot "writeSnapshot" Admin, Audited;
     /// Returns all persistent data, with the hashes of passwords and the keys for tokens.
     DownloadBackup "downloadBackup" Admin, Audited;
+    /// Compares values of a namespace from a backup with the cluster, and writes them if asked to.
+    RestoreNamespace "restoreNamespace" Admin, Audited;
     /// Returns the state of the migration, of linked sites and of the bridge to Kubernetes.
     ListOrigins "listOrigins" Admin;
     /// Reads a Nacos, and returns what it has and what cannot move. Changes nothing.

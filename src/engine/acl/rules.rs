@@ -55,35 +55,38 @@ pub struct AccessRules {
 }
 
 impl AccessRules {
-    /// Applies a change. Returns false if it is about something else.
-    pub(crate) fn change(&mut self, change: &CommittedChange) -> bool {
+    /// Applies a change. Returns false if it is about something else. Then the rules stay the same `Arc`, because a new one makes
+    /// the node review the permissions of all its connections.
+    pub(crate) fn change(self: &mut Arc<Self>, change: &CommittedChange) -> bool {
         match change {
             CommittedChange::Put(CommittedValue::User(user)) => {
-                self.users.insert(user.name.clone(), Arc::new(user.clone()));
+                Arc::make_mut(self).users.insert(user.name.clone(), Arc::new(user.clone()));
             }
             CommittedChange::Gone(CommittedKey::User(name)) => {
-                self.users.remove(name);
+                Arc::make_mut(self).users.remove(name);
             }
             CommittedChange::Put(CommittedValue::RoleMember(member)) => {
-                self.members.insert(member.clone());
-                self.roles.entry(member.user.clone()).or_default().insert(member.role.clone());
+                Arc::make_mut(self).members.insert(member.clone());
+                Arc::make_mut(self).roles.entry(member.user.clone()).or_default().insert(member.role.clone());
             }
             CommittedChange::Gone(CommittedKey::RoleMember(member)) => {
-                self.members.remove(member);
-                if let Some(roles) = self.roles.get_mut(&member.user) {
+                Arc::make_mut(self).members.remove(member);
+                if let Some(roles) = Arc::make_mut(self).roles.get_mut(&member.user) {
                     roles.remove(&member.role);
                 }
             }
             CommittedChange::Put(CommittedValue::Permission(permission)) => {
-                self.permissions.entry(permission.role.clone()).or_default().insert(permission.clone());
+                Arc::make_mut(self).permissions.entry(permission.role.clone()).or_default().insert(permission.clone());
             }
             CommittedChange::Gone(CommittedKey::Permission(permission)) => {
-                if let Some(all) = self.permissions.get_mut(&permission.role) {
+                if let Some(all) = Arc::make_mut(self).permissions.get_mut(&permission.role) {
                     all.remove(permission);
                 }
             }
-            CommittedChange::Put(CommittedValue::TokenKeys(keys)) => self.keys = Some(Arc::new(keys.clone())),
-            CommittedChange::Gone(CommittedKey::TokenKeys) => self.keys = None,
+            CommittedChange::Put(CommittedValue::TokenKeys(keys)) => {
+                Arc::make_mut(self).keys = Some(Arc::new(keys.clone()));
+            }
+            CommittedChange::Gone(CommittedKey::TokenKeys) => Arc::make_mut(self).keys = None,
             _ => return false,
         }
         true
@@ -204,8 +207,8 @@ impl AccessRules {
 mod tests {
     use super::*;
 
-    fn rules() -> AccessRules {
-        let mut rules = AccessRules::default();
+    fn rules() -> Arc<AccessRules> {
+        let mut rules = Arc::new(AccessRules::default());
         let member =
             |role: &str, user: &str| CommittedValue::RoleMember(RoleMember { role: role.into(), user: user.into() });
         let permission = |role: &str, resource: &str, action: &str| {
@@ -223,6 +226,16 @@ mod tests {
             assert!(rules.change(&CommittedChange::Put(thing)));
         }
         rules
+    }
+
+    #[test]
+    fn other_changes_leave_the_rules_the_same_arc() {
+        let known = rules();
+        let mut rules = known.clone();
+        assert!(!rules.change(&CommittedChange::Gone(CommittedKey::Namespace("dev".into()))));
+        assert!(Arc::ptr_eq(&known, &rules));
+        assert!(rules.change(&CommittedChange::Gone(CommittedKey::User("ann".into()))));
+        assert!(!Arc::ptr_eq(&known, &rules));
     }
 
     fn place(group: &str) -> AccessTarget {

@@ -125,7 +125,8 @@ impl Side {
     }
 
     pub(super) fn taken(&mut self, index: usize, number: u64) {
-        self.member(index).progress.acknowledged(number);
+        let now = self.now;
+        self.member(index).progress.acknowledged(now, number);
     }
 
     /// What the member with index 0 is asked for, when it says that `owner` has these contents.
@@ -358,29 +359,29 @@ fn news_of_the_owner_replace_what_was_to_be_told() {
 #[test]
 fn messages_are_bounded_in_states_and_instances_and_number() {
     let mut side = Side::linked();
-    for client in 0..1_100 {
+    for client in 0..600 {
         side.publish_unchecked(&format!("c{client:04}"), instances([1]));
     }
     let sizes: Vec<usize> = side.sent(0).iter().map(|(_, clients)| clients.len()).collect();
-    assert_eq!(sizes, [511, 511, 78], "with room for a successor");
+    assert_eq!(sizes, [256, 256, 88]);
 
     let mut side = Side::linked();
     for client in ["a", "b", "c"] {
-        side.publish(client, instances(0..600));
+        side.publish(client, instances(0..150));
     }
     let sizes: Vec<usize> = side.sent(0).iter().map(|(_, clients)| clients.len()).collect();
     assert_eq!(sizes, [2, 1], "begun below the bound, sent whole");
 
     let mut side = Side::linked();
     for client in 0..20 {
-        side.publish_unchecked(&format!("c{client:02}"), instances(0..1_024));
+        side.publish_unchecked(&format!("c{client:02}"), instances(0..256));
     }
-    assert_eq!(side.sent(0).len(), limits::SYNCS_IN_FLIGHT);
+    assert_eq!(side.sent(0).len(), limits::SYNC_WEIGHT_IN_FLIGHT / 256);
     assert_eq!(side.sent(0), []);
     side.taken(0, 3);
     side.taken(0, 3);
     let numbers: Vec<u64> = side.sent(0).into_iter().map(|(number, _)| number).collect();
-    assert_eq!(numbers, [17], "one was taken, one may go");
+    assert_eq!(numbers, [5], "one was taken, one may go");
 }
 
 #[test]

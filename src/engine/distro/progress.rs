@@ -32,6 +32,8 @@ struct InFlightSync {
     /// When to send them again.
     due: Tick,
     records: Vec<RecordNo>,
+    /// Their instances, or KiB of them.
+    weight: usize,
 }
 
 /// A look at all records for one member. Those that it lacks become marks, some at a time.
@@ -197,8 +199,12 @@ impl Progress {
     }
 
     /// The member acknowledged the message with this number.
-    pub(crate) fn acknowledged(&mut self, number: u64) {
+    pub(crate) fn acknowledged(&mut self, now: Tick, number: u64) {
         if self.flights.remove(&number).is_some() {
+            // The stream makes progress, and the later messages have waited behind this one.
+            for (_, later) in self.flights.range_mut(number..) {
+                later.due = later.due.max(now + limits::SYNC_ACK_MILLIS);
+            }
             (self.failures, self.paused_until) = (0, Tick::default());
         }
     }
@@ -216,9 +222,14 @@ impl Progress {
         }
     }
 
+    /// When the oldest message must be acknowledged. The others cannot arrive before it.
+    fn ack_due(&self) -> Option<Tick> {
+        self.flights.values().next().map(|flight| flight.due)
+    }
+
     /// If a message was not acknowledged in time, marks all again, pauses, and returns true.
     pub(crate) fn time_out(&mut self, now: Tick) -> bool {
-        if self.flights.values().all(|flight| flight.due > now) {
+        if self.ack_due().is_none_or(|due| due > now) {
             return false;
         }
         self.mark_flights(now);
@@ -228,9 +239,18 @@ impl Progress {
         true
     }
 
+    fn weight_in_flight(&self) -> usize {
+        self.flights.values().map(|flight| flight.weight).sum()
+    }
+
+    /// Whether another message may be in flight.
+    fn has_room(&self) -> bool {
+        self.flights.len() < limits::SYNCS_IN_FLIGHT && self.weight_in_flight() < limits::SYNC_WEIGHT_IN_FLIGHT
+    }
+
     /// Whether states may be sent now.
     pub(crate) fn is_open(&self, now: Tick) -> bool {
-        self.is_linked() && self.paused_until <= now && self.flights.len() < limits::SYNCS_IN_FLIGHT
+        self.is_linked() && self.paused_until <= now && self.has_room()
     }
 
     /// Whether everything that the member lacks was sent.
@@ -249,19 +269,22 @@ impl Progress {
         self.marks.pop_due(until).map(|(record, ())| record)
     }
 
-    /// These records are sent in one message. Returns its number.
-    pub(crate) fn send(&mut self, now: Tick, records: Vec<RecordNo>) -> u64 {
+    /// These records are sent in one message. `weight` counts their instances, or KiB of them. Returns the number of the message.
+    pub(crate) fn send(&mut self, now: Tick, records: Vec<RecordNo>, weight: usize) -> u64 {
+        // The time for the bytes doubles with each timeout, so a message of any size gets over a link of any speed.
+        let seconds = ((weight / limits::SYNC_WEIGHT_PER_SECOND) as u64) << self.failures.min(8);
+        let due = now + limits::SYNC_ACK_MILLIS + seconds * 1_000;
         self.last_number += 1;
         self.last_sent = Some(now);
-        self.flights.insert(self.last_number, InFlightSync { due: now + limits::SYNC_ACK_MILLIS, records });
+        self.flights.insert(self.last_number, InFlightSync { due, records, weight });
         self.last_number
     }
 
     /// When there is something to do.
     pub(crate) fn next_due(&self) -> Option<Tick> {
-        let timeout = self.flights.values().map(|flight| flight.due).min();
+        let timeout = self.ack_due();
         let heartbeat = self.is_linked().then_some(self.next_heartbeat);
-        let sending = (self.is_linked() && self.flights.len() < limits::SYNCS_IN_FLIGHT).then(|| {
+        let sending = (self.is_linked() && self.has_room()).then(|| {
             let waits = !self.scans.is_empty() || !self.differ.is_empty();
             let due = if waits { Tick::default() } else { self.next_digest };
             self.marks.next_due().map_or(due, |marks| marks.min(due)).max(self.paused_until)

@@ -82,7 +82,7 @@ impl Distro {
             records.push(number);
         }
         self.counts.sent += states.len() as u64;
-        (!states.is_empty()).then(|| Message::Sync { number: progress.send(now, records), states })
+        (!states.is_empty()).then(|| Message::Sync { number: progress.send(now, records, instances), states })
     }
 
     fn next_digest(&mut self, now: Tick, progress: &mut Progress, may: bool) -> Option<Message> {

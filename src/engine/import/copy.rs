@@ -7,9 +7,9 @@ use std::collections::BTreeSet;
 
 use compact_str::CompactString;
 use roster_model::{
-    ADMIN_ROLE, AccessOperation, Audience, ChangedBy, ClusterMetadata, CommittedKey, CommittedValue, ConfigOperation,
-    MetadataOperation, NamespaceOperation, PersistentOperation, ProbePace, Proposal, RoleMember, ServiceMetadata,
-    ValueCopy,
+    ADMIN_ROLE, AccessOperation, Amended, AmendedMetadata, Amendment, Audience, ChangedBy, ClusterMetadata,
+    CommittedKey, CommittedValue, ConfigOperation, MetadataOperation, NamespaceOperation, PersistentOperation,
+    ProbePace, Proposal, RoleMember, ServiceMetadata, ValueCopy,
 };
 use roster_wire::raft::encode;
 use thiserror::Error;
@@ -82,14 +82,14 @@ pub fn plan_copy(
         _ => return Err(CopyConflict::Different),
     }
     let change = match theirs {
-        Some(value) => writing(value, ours.is_some()),
+        Some(value) => proposal_for(value, ours.is_some()),
         None => removing(key.clone(), by),
     };
     Ok(change.map(|change| copy(Some(change))))
 }
 
-/// None for the kinds that are not copied.
-fn writing(value: CommittedValue, exists: bool) -> Option<Proposal> {
+/// The proposal that stores a value. `exists` says whether it replaces one. None for the kinds that are never copied.
+pub fn proposal_for(value: CommittedValue, exists: bool) -> Option<Proposal> {
     Some(match value {
         CommittedValue::Service { service, metadata, .. } if exists => {
             Proposal::Metadata(MetadataOperation::Update { service, metadata })
@@ -102,6 +102,15 @@ fn writing(value: CommittedValue, exists: bool) -> Option<Proposal> {
         }
         CommittedValue::Instance { service, instance } => {
             Proposal::Instance(PersistentOperation::Register { service, instance })
+        }
+        CommittedValue::Override { service, address, value } => {
+            let amendment = Amendment {
+                weight: value.weight.map_or(Amended::Unset, Amended::Set),
+                enabled: value.enabled.map_or(Amended::Unset, Amended::Set),
+                metadata: AmendedMetadata::Replace(value.metadata),
+                ..Amendment::default()
+            };
+            Proposal::Metadata(MetadataOperation::Override { service, amendments: vec![(address, amendment)] })
         }
         CommittedValue::Namespace(namespace) if exists => Proposal::Namespace(NamespaceOperation::Update(namespace)),
         CommittedValue::Namespace(namespace) => Proposal::Namespace(NamespaceOperation::Create(namespace)),

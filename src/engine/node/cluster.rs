@@ -68,16 +68,17 @@ impl Node {
         }
     }
 
-    /// Handles a message from a member.
-    pub(super) fn receive_message(&mut self, now: Now, address: &str, from: Incarnation, message: Message) {
+    /// Handles a message from a member. Without a message, it only notes that the member is alive.
+    pub(super) fn receive_message(&mut self, now: Now, address: &str, from: Incarnation, message: Option<Message>) {
         self.wake(now);
         if self.members.meet(address, from).is_none() {
             return;
         }
-        let heartbeat = if let Message::Heartbeat(heartbeat) = &message { Some(heartbeat) } else { None };
+        let heartbeat = if let Some(Message::Heartbeat(heartbeat)) = &message { Some(heartbeat) } else { None };
         self.members.hear(now, self.time(now), from.node, heartbeat);
         self.members.poll(now.tick);
         self.follow_members(now);
+        let Some(message) = message else { return };
         #[cfg(feature = "failpoints")]
         let Some(message) = with_failpoints(message) else { return };
         let Some(member) = self.members.get_mut(from.node) else { return };
@@ -96,7 +97,7 @@ impl Node {
                 states.iter().for_each(|state| self.receive_state(now, from, state));
                 self.members.get_mut(from.node).into_iter().for_each(|member| member.acknowledge(number));
             }
-            Message::SyncTaken { number } => member.progress.acknowledged(number),
+            Message::SyncTaken { number } => member.progress.acknowledged(now.tick, number),
             Message::Digest(digest) => {
                 let compared = self.distro.compare(now.tick, member, from, &digest);
                 self.queue_message(from.node, compared);

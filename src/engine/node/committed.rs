@@ -34,7 +34,7 @@ impl Node {
                     Arc::make_mut(&mut self.reader.origins.write()).insert(origin.name.clone(), *origin);
                     self.registry.set_origins(now.tick, self.reader.origins().values());
                 }
-                change if Arc::make_mut(&mut self.reader.access.write()).change(&change) => {}
+                change if self.reader.access.write().change(&change) => {}
                 change if self.change_config(now, &change) => {}
                 change => {
                     let cause = if self.reader.is_recovering() { Cause::Loaded } else { Cause::Committed(by) };
@@ -101,7 +101,7 @@ impl Node {
     pub(super) fn check_recovered(&self, asked: &Input) -> Result<(), NodeError> {
         match asked {
             _ if !self.reader.is_recovering() => Ok(()),
-            Input::Validate(_) => Err(NodeError::Recovering),
+            Input::Validate(_) => self.reader.complete().map(drop),
             Input::Subscribe { service, .. } | Input::Poll(Poll { service, .. }) => {
                 self.reader.service(service).map(drop)
             }

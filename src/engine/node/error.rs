@@ -1,5 +1,7 @@
 //! Why a node refuses an input, with the codes of Nacos.
 
+use std::sync::Arc;
+
 use roster_model::{Outcome, RegistryError};
 use thiserror::Error;
 
@@ -14,6 +16,9 @@ pub enum NodeError {
     /// This node may lack changes that were committed while it was away, and they could change the answer.
     #[error("server is STARTING now, please try again later! (this node is still catching up with the cluster)")]
     Recovering,
+    /// This node cannot vouch for its persistent data. The text says why, and what the operator can do.
+    #[error("this node cannot serve persistent data: {0}")]
+    Unavailable(Arc<str>),
     /// A write waited for so long that its client may have made a newer one at another node.
     #[error("this node could not do the write in time, please try again")]
     Late,
@@ -27,7 +32,7 @@ impl NodeError {
     pub fn code(&self) -> i32 {
         match self {
             NodeError::Registry(error) => error.code(),
-            NodeError::Recovering | NodeError::Late => 503,
+            NodeError::Recovering | NodeError::Unavailable(_) | NodeError::Late => 503,
             NodeError::TooLong(_) => 500,
         }
     }

@@ -64,6 +64,8 @@ pub enum Input {
     FindExpired { after: Option<ServiceNo> },
     /// Whether this node may lack changes that Raft committed while it was away.
     Recovering(bool),
+    /// This node cannot vouch for its persistent data, for this reason. It refuses to answer from it until the next `Recovering`.
+    Unavailable(Arc<str>),
     /// A subscriber answered a push. Without a number it is the oldest that has no answer yet.
     Acked { client: ClientId, push: Option<PushNo>, success: bool },
     /// An ack over UDP. It counts only if the push was sent to this address.
@@ -84,6 +86,8 @@ pub enum Input {
     },
     /// A message from a member.
     Peer { address: CompactString, from: Incarnation, message: Message },
+    /// A part of a long message has arrived from a member. Its heartbeats wait behind that message.
+    Receiving { address: CompactString, from: Incarnation },
     /// Asks for the state of a publication, as other nodes get it.
     State(PublicationId),
     /// A write that another member forwards to this node, or that this node could not forward.

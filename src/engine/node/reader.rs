@@ -32,6 +32,9 @@ pub struct Reader {
     pub(super) origins: RwLock<Arc<BTreeMap<CompactString, Origin>>>,
     pub(super) access: RwLock<Arc<AccessRules>>,
     pub(super) configs: RwLock<Configs>,
+    /// The answer to reads of persistent data, while this node cannot vouch for it.
+    refusal: RwLock<Option<NodeError>>,
+    /// Whether there is a refusal. Each query reads this, so it needs no lock.
     recovering: AtomicBool,
     /// Each watcher of services has a clone.
     watched: Arc<()>,
@@ -66,6 +69,7 @@ impl Reader {
             origins: RwLock::default(),
             access: RwLock::default(),
             configs: RwLock::new(Configs::new(limits)),
+            refusal: RwLock::default(),
             recovering: AtomicBool::new(false),
             watched: Arc::new(()),
         }
@@ -115,8 +119,10 @@ impl Reader {
         self.recovering.load(Ordering::Acquire)
     }
 
-    pub(super) fn set_recovering(&self, recovering: bool) {
-        self.recovering.store(recovering, Ordering::Release);
+    pub(super) fn set_refusal(&self, refusal: Option<NodeError>) {
+        let mut current = self.refusal.write();
+        self.recovering.store(refusal.is_some(), Ordering::Release);
+        *current = refusal;
     }
 
     /// All services and clients. While the node recovers some may be missing.
@@ -126,7 +132,12 @@ impl Reader {
 
     /// All services and clients, unless the node may lack some.
     pub fn complete(&self) -> Result<&Views, NodeError> {
-        if self.is_recovering() { Err(NodeError::Recovering) } else { Ok(&self.views) }
+        if self.is_recovering()
+            && let Some(refusal) = &*self.refusal.read()
+        {
+            return Err(refusal.clone());
+        }
+        Ok(&self.views)
     }
 
     /// All namespaces but the default one.
@@ -217,8 +228,8 @@ impl Reader {
 
     /// Refuses a read if this node may lack committed changes that decide the answer.
     pub(super) fn check_certain(&self, service: Option<&ServiceView>) -> Result<(), NodeError> {
-        let is_certain = !self.is_recovering() || service.is_some_and(|view| view.listed && view.ephemeral);
-        if is_certain { Ok(()) } else { Err(NodeError::Recovering) }
+        let is_certain = service.is_some_and(|view| view.listed && view.ephemeral);
+        if is_certain { Ok(()) } else { self.complete().map(drop) }
     }
 }
 

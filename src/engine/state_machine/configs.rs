@@ -63,7 +63,7 @@ impl Edit<'_> {
         }
         match known {
             // Some applications publish the same at each start.
-            Some(known) if is_same(&known, &config) => return Ok(()),
+            Some(known) if known.has_same_content(&config) => return Ok(()),
             Some(known) => self.add_former_version(known, config.changed.clone(), false),
             None if !gray.is_empty() && self.gray_names(&config.key).len() >= limits::GRAY_RELEASES => {
                 let most = limits::GRAY_RELEASES;
@@ -158,8 +158,4 @@ impl Edit<'_> {
             self.remove(CommittedKey::FormerConfig(key, until));
         }
     }
-}
-
-fn is_same(one: &Config, other: &Config) -> bool {
-    (&one.content, &one.attributes, &one.audience) == (&other.content, &other.attributes, &other.audience)
 }

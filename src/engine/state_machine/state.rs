@@ -86,7 +86,7 @@ impl State {
     }
 
     /// All values, by key.
-    fn all_values(&self) -> impl Iterator<Item = CommittedValue> {
+    pub fn all_values(&self) -> impl Iterator<Item = CommittedValue> {
         let first = CommittedKey::Instance(ServiceKey::default(), "".into(), 0);
         let (before, after) = (self.values.range(..first.clone()), self.values.range(first..));
         let value = |(_, value)| decoded(value);

@@ -153,7 +153,8 @@ impl Renewal {
     /// Often one file is replaced after the other. So an error is only returned when two checks in a row find it, and only once.
     pub fn check(&mut self) -> Result<Option<TlsCredentials>, TlsError> {
         let found = match self.files.read() {
-            Ok(content) if content == self.used => Ok(None),
+            // After a reported error, the former files count as a renewal, so that the caller learns of the repair.
+            Ok(content) if content == self.used && self.times < 2 => Ok(None),
             Ok(content) => self.files.parse(&content).map(|credentials| Some((content, credentials))),
             Err(error) => Err(error),
         };

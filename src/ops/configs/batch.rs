@@ -17,7 +17,7 @@ use thiserror::Error;
 use crate::Ops;
 
 /// Proposals in progress at a time. They share one write to the disk.
-const AT_ONCE: usize = 16;
+pub(crate) const AT_ONCE: usize = 16;
 
 /// What happens to a config that exists already (Nacos `SameConfigPolicy`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use roster_auth::Refusal;
 use roster_bridge::task::{BridgeReport, Direction};
-use roster_cluster::raft::{MemberStatus, Status};
+use roster_cluster::raft::{GroupProblem, MemberStatus, Status};
 use roster_engine::{
     membership::Peer,
     node::MemberDetail,
@@ -45,6 +45,48 @@ impl Finding {
     pub(super) fn new(serious: bool, kind: &str, problem: String, advice: String) -> Self {
         Self { serious, kind: kind.to_owned(), problem, advice }
     }
+
+    /// Sorts serious findings first, and causes before their consequences.
+    pub(super) fn rank(&self) -> (bool, usize) {
+        let mut causes =
+            ["certificate", "handshake_refused", "auth_differs"].iter().chain(GroupProblem::KINDS).chain(&["no_group"]);
+        (!self.serious, causes.position(|kind| *kind == self.kind).unwrap_or(usize::MAX))
+    }
+}
+
+/// A member with a foreign CA, a refused certificate, another secret or another cluster name.
+fn of_handshake(language: Language, address: &str, why: &str) -> Finding {
+    let advice = phrase!(
+        language,
+        "All nodes need the same `cluster` and `peer_secret`, and valid certificates from one CA. `roster cert` uses the CA in its --dir, and creates a new one if there is none.",
+        "所有节点需要相同的 `cluster` 和 `peer_secret`，以及由同一 CA 签发的有效证书。`roster cert` 使用 --dir 中的 CA，如果没有则会新建一个。"
+    );
+    Finding::new(true, "handshake_refused", format!("{address} {why}"), advice)
+}
+
+fn of_problem(language: Language, problem: &GroupProblem, group: &Status) -> Finding {
+    let serious = match problem {
+        GroupProblem::Quarantine(_) => false,
+        GroupProblem::DiskNearlyFull(_) => group.member.is_none(),
+        // The stored address may be another name of the same machine.
+        GroupProblem::AddressChanged { .. } => {
+            group.member.as_ref().is_none_or(|member| !member.is_led() || member.members.len() == 1)
+        }
+        _ => true,
+    };
+    Finding::new(serious, problem.kind(), problem.description(language), problem.advice(language))
+}
+
+/// New certificate files that the node has refused.
+fn of_renewal(language: Language, users: &str, why: &str) -> Finding {
+    let problem =
+        phrase!(language, "the new certificate for {users} is refused: {why}", "用于 {users} 的新证书被拒绝：{why}");
+    let advice = phrase!(
+        language,
+        "Correct its files. The node still uses the former certificate, but would not start again.",
+        "请更正证书文件。节点仍在使用旧证书，但将无法再次启动。"
+    );
+    Finding::new(false, "certificate", problem, advice)
 }
 
 /// Members that do not respond, and wrong clocks.
@@ -96,7 +138,12 @@ fn of_member(language: Language, member: &MemberDetail) -> Option<Finding> {
 fn of_group(language: Language, group: &Status) -> Option<Finding> {
     let Some(member) = &group.member else {
         let advice = match group.part {
-            "broken" => phrase!(language, "Check the disk of this node, and restart it.", "检查此节点的磁盘并重启它。"),
+            "broken" if group.problems.contains(&GroupProblem::Diverged) => return None,
+            "broken" => phrase!(
+                language,
+                "If the disk is full or has failed, repair it and restart the node. Keep the data directory (docs/cluster.md).",
+                "如果磁盘已满或故障，请修复后重启节点。请保留数据目录（docs/cluster.md）。"
+            ),
             "removed" => phrase!(
                 language,
                 "This node was removed from the cluster. Stop it, or let it join again with `roster cluster join`.",
@@ -104,8 +151,8 @@ fn of_group(language: Language, group: &Status) -> Option<Finding> {
             ),
             _ => phrase!(
                 language,
-                "At the first start, all nodes in `peers` must run and reach each other.",
-                "首次启动时，`peers` 中的所有节点必须运行并能互相访问。"
+                "At the first start, all nodes in `peers` must run and reach each other. To join later, a node needs a leader.",
+                "首次启动时，`peers` 中的所有节点必须运行并能互相访问。之后加入则需要有主节点。"
             ),
         };
         let why = &group.why;
@@ -370,6 +417,9 @@ impl Ops {
         let time = runtime.clock().now().wall;
         let mut all: Vec<Finding> = runtime.members().iter().filter_map(|member| of_member(language, member)).collect();
         let group = self.group.status();
+        all.extend(self.peers.failed_handshakes().iter().map(|(address, why)| of_handshake(language, address, why)));
+        all.extend(self.refused_certificates.lock().iter().map(|(users, why)| of_renewal(language, users, why)));
+        all.extend(group.problems.iter().map(|problem| of_problem(language, problem, &group)));
         all.extend(
             of_group(language, &group).into_iter().chain(group.member.and_then(|member| of_version(language, &member))),
         );
@@ -389,13 +439,17 @@ impl Ops {
             let long = long.filter_map(|service| of_long_name(language, &service)).take(NAMED);
             of_failing(language, search, views).into_iter().chain(awaited).chain(long).collect::<Vec<_>>()
         });
-        all.extend(of_services.await?);
+        match of_services.await {
+            // The node refuses to read its data. The findings above say why.
+            Err(OpsError::Node(_)) if !all.is_empty() => {}
+            found => all.extend(found?),
+        }
         if let Some(recorder) = self.recorder.as_ref().filter(|_| recorded) {
             let flapping = recorder.flapping(runtime.time().saturating_sub(LATELY), NAMED).await;
             // The log of the node says it if the recorder fails.
             all.extend(flapping.unwrap_or_default().into_iter().map(|instance| of_flapping(language, instance)));
         }
-        all.sort_by_key(|finding| !finding.serious);
+        all.sort_by_key(Finding::rank);
         Ok(all)
     }
 }
@@ -437,11 +491,11 @@ mod tests {
         let status = |role, leader_ago, quorum_ago| {
             let leader = Some("n1:8848".to_owned());
             let member = Some(MemberStatus { role, leader, leader_ago, quorum_ago, ..MemberStatus::default() });
-            of_group(Language::English, &Status { part: "member", why: String::new(), member }).is_some()
+            of_group(Language::English, &Status { part: "member", member, ..Status::default() }).is_some()
         };
         assert!(!status("follower", Some(100), None) && !status("leader", None, Some(0)));
         assert!(status("follower", Some(LEADERLESS), None) && status("leader", Some(1), Some(LEADERLESS)));
-        let waiting = Status { part: "waiting", why: "n3 is missing".into(), member: None };
+        let waiting = Status { part: "waiting", why: "n3 is missing".into(), ..Status::default() };
         assert!(
             of_group(Language::English, &waiting)
                 .is_some_and(|found| found.serious && found.problem.contains("n3 is missing"))

@@ -21,7 +21,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The findings of several nodes.
 pub struct Diagnosis {
-    /// Serious ones first, each with the nodes that have it. These are none if only a comparison of nodes shows it.
+    /// Serious ones and causes first, each with the nodes that have it. These are none if only a comparison of nodes shows it.
     pub findings: Vec<(Finding, Vec<CompactString>)>,
     /// Main addresses of the nodes that responded.
     pub nodes: Vec<CompactString>,
@@ -42,28 +42,47 @@ impl Ops {
                 return (Vec::new(), None);
             }
             let request = proto::ExamineRequest { language: language.code().to_owned() };
-            let findings =
-                others.gather(request, |mut node, request| async move { node.examine(request).await }, decode);
+            let findings = others.gather(request, |mut node, request| async move { node.examine(request).await }, Some);
             tokio::join!(findings, divergence(language, self, &others))
         };
         let (own, (responses, different)) = tokio::join!(self.local_findings(language, recorded), remote);
         let mut nodes = vec![self.cluster().address.clone()];
         nodes.extend(responses.iter().map(|(node, _)| node.clone()));
+        let mut modes = BTreeMap::from([(nodes[0].clone(), self.authorizer.mode().to_string())]);
+        modes.extend(
+            responses
+                .iter()
+                .filter(|(_, one)| !one.auth.is_empty())
+                .map(|(node, one)| (node.clone(), one.auth.clone())),
+        );
+        let responses = responses.into_iter().map(|(node, response)| (node, decode(response))).collect();
         let (merged, mut all) = (others.merge(own?, responses), BTreeMap::<Finding, Vec<CompactString>>::new());
         for (node, finding) in merged.entries {
             all.entry(finding).or_default().push(node);
         }
         let silent = merged.silent.iter().filter(|_| !local_only).map(|node| of_silent(language, node));
-        all.extend(silent.chain(different).map(|finding| (finding, Vec::new())));
-        let (mut findings, minor): (Vec<_>, Vec<_>) = all.into_iter().partition(|(finding, _)| finding.serious);
-        findings.extend(minor);
+        all.extend(silent.chain(different).chain(of_auth_modes(language, &modes)).map(|finding| (finding, Vec::new())));
+        let mut findings = Vec::from_iter(all);
+        findings.sort_by_key(|(finding, _)| finding.rank());
         Ok(Diagnosis { findings, nodes })
     }
 }
 
-fn decode(response: proto::ExamineAnswer) -> Option<Vec<Finding>> {
+fn decode(response: proto::ExamineAnswer) -> Vec<Finding> {
     let finding = |proto::Finding { serious, kind, problem, advice }| Finding { serious, kind, problem, advice };
-    Some(response.findings.into_iter().map(finding).collect())
+    response.findings.into_iter().map(finding).collect()
+}
+
+/// Whether nodes differ in the setting `auth`. `modes` has it by the address of each node.
+fn of_auth_modes(language: Language, modes: &BTreeMap<CompactString, String>) -> Option<Finding> {
+    let all = modes.iter().map(|(node, mode)| format!("{mode} at {node}")).collect::<Vec<_>>().join(", ");
+    let problem = phrase!(language, "nodes differ in the setting `auth`: {all}", "节点的 `auth` 设置不一致：{all}");
+    let advice = phrase!(
+        language,
+        "Give all nodes the same value. One node without `auth = on` lets everybody change the whole cluster.",
+        "请为所有节点设置相同的值。只要有一个节点没有 `auth = on`，任何人都能修改整个集群。"
+    );
+    (modes.values().min() != modes.values().max()).then(|| Finding::new(true, "auth_differs", problem, advice))
 }
 
 fn of_silent(language: Language, node: &str) -> Finding {

@@ -15,7 +15,7 @@ pub(crate) use flapping::FlappingInstance;
 use parking_lot::Mutex;
 use roster_engine::registry::{TraceEntry, Views};
 use roster_model::{Event, EventKind, HybridTime, Millis, ServiceKey};
-use roster_runtime::{DataDir, Runtime};
+use roster_runtime::{DataDir, Runtime, propagate_panic};
 
 use crate::{
     OpsError,
@@ -110,10 +110,7 @@ impl FlightRecorder {
     /// Writes what happened until now, and then these events, which are about nodes.
     pub async fn note(self: &Arc<Self>, events: Vec<EventKind>) {
         let recorder = self.clone();
-        let written = tokio::task::spawn_blocking(move || recorder.write(events)).await;
-        if let Err(panic) = written {
-            tracing::error!(%panic, "the flight recorder failed");
-        }
+        propagate_panic(tokio::task::spawn_blocking(move || recorder.write(events)).await);
     }
 
     /// Finds events. What happened before the call is among them.

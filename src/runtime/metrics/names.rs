@@ -128,6 +128,8 @@ pub(crate) const HELD_BACK: &str = "roster_removals_held_back_total";
 
 /// 1 for the current part of this node in the Raft group (`part`), 0 for the others.
 pub const RAFT_PART: &str = "roster_raft_part";
+/// 1 for each problem that this node has found with its persistent data (`kind`), 0 for the others.
+pub const RAFT_PROBLEM: &str = "roster_raft_problem";
 /// Whether this node is the Raft leader.
 pub const RAFT_LEADER: &str = "roster_raft_leader";
 /// Whether this node knows the Raft leader.
@@ -153,7 +155,7 @@ pub const PROPOSAL_DELAY: &str = "roster_proposal_seconds";
 pub(crate) const LOCK_HOLD: &str = "roster_lock_hold_seconds_max";
 
 /// All metrics with their types and descriptions.
-pub const ALL: [(&str, MetricKind, &str); 67] = [
+pub const ALL: [(&str, MetricKind, &str); 68] = [
     (LOCK_HOLD, MetricKind::Gauge, "Longest time that the node's lock was held since the start, in seconds"),
     (CONNECTIONS, MetricKind::Gauge, "Client connections that are set up"),
     (DISCONNECTIONS, MetricKind::Counter, "Closed client connections, by reason"),
@@ -219,6 +221,7 @@ pub const ALL: [(&str, MetricKind, &str); 67] = [
     (DISTRO_CLAIMED, MetricKind::Counter, "Publications of clients known by their address that this node took over"),
     (HELD_BACK, MetricKind::Counter, "Expiries delayed by self_preservation; each attempt counts"),
     (RAFT_PART, MetricKind::Gauge, "1 for the current part of this node in the Raft group"),
+    (RAFT_PROBLEM, MetricKind::Gauge, "1 for each problem that this node has found with its persistent data"),
     (RAFT_LEADER, MetricKind::Gauge, "1 if this node is the Raft leader"),
     (RAFT_HAS_LEADER, MetricKind::Gauge, "1 if this node is the Raft leader or follows one"),
     (RAFT_TERM, MetricKind::Gauge, "Newest Raft term that this node knows"),

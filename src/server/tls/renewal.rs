@@ -7,7 +7,8 @@ use metrics::gauge;
 use roster_cluster::peer::PeerTls;
 use roster_model::HostPort;
 use roster_net::tls::{Renewal, TlsCredentials, TlsError, TlsFiles};
-use roster_runtime::{Runtime, metrics::names};
+use roster_ops::Ops;
+use roster_runtime::{Runtime, metrics::names, propagate_panic};
 
 use crate::server::tls::ClientTls;
 
@@ -84,7 +85,7 @@ impl CertificateWatch {
     }
 
     /// Loads the certificate again whenever its files change. Never completes.
-    pub(crate) async fn run(mut self) {
+    pub(crate) async fn run(mut self, ops: Arc<Ops>) {
         loop {
             self.warn_of_expiry();
             tokio::time::sleep(CHECK).await;
@@ -93,9 +94,9 @@ impl CertificateWatch {
                 let found = renewal.check();
                 (renewal, found)
             });
-            let Ok((renewal, found)) = checked.await else {
-                tracing::error!("renewed certificates are not loaded any more, because the check for them panicked");
-                return;
+            let (renewal, found) = match checked.await {
+                Ok(checked) => checked,
+                Err(ended) => return propagate_panic(Err(ended)),
             };
             self.renewal = renewal;
             let used = found.and_then(|found| match found {
@@ -103,9 +104,15 @@ impl CertificateWatch {
                 None => Ok(None),
             });
             match used {
-                Ok(Some(credentials)) => self.announce(&credentials),
+                Ok(Some(credentials)) => {
+                    ops.refused_certificates.lock().remove(self.port.users());
+                    self.announce(&credentials);
+                }
                 Ok(None) => {}
-                Err(error) => tracing::warn!("the certificate files have changed but are not used: {error}"),
+                Err(error) => {
+                    tracing::warn!("the certificate files have changed but are not used: {error}");
+                    ops.refused_certificates.lock().insert(self.port.users(), error.to_string());
+                }
             }
         }
     }

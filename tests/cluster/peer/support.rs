@@ -173,8 +173,8 @@ impl Member {
 
     /// Sends a member more than its queue and its stream can hold.
     pub fn flood(&self, to: NodeId) {
-        for number in 0..200 {
-            self.peers.deliver(to, Message::Compared { number, differ: vec![0; 100_000] });
+        for number in 0..2_000 {
+            self.peers.deliver(to, Message::Compared { number, differ: vec![0; 10_000] });
         }
     }
 

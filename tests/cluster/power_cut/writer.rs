@@ -4,12 +4,7 @@
 //! The notes are lines: `op N ...` when operation N starts, `ack N` when it is acknowledged, `state INDEX HASH` for the state
 //! after a log entry, `shown INDEX` for an applied entry that clients could see, and `snapshot INDEX` for a finished snapshot.
 
-use std::{
-    fs::File,
-    io::{Read, Write},
-    path::Path,
-    sync::Arc,
-};
+use std::{fs::File, io::Write, path::Path, sync::Arc};
 
 use bytes::Bytes;
 use openraft::{
@@ -20,7 +15,7 @@ use openraft::{
 };
 use parking_lot::Mutex;
 use roster_cluster::raft::{
-    store::{LogStore, StateMachine, Store},
+    store::{LogStore, StateMachine, Store, encode_snapshot},
     types::{Entry, LeaderId, LogId, RaftCommand, SnapshotMeta, TypeConfig, Vote},
 };
 use roster_engine::state_machine::State;
@@ -192,8 +187,8 @@ impl Writer {
             state.apply(&id, proposal);
         }
         let meta = SnapshotMeta { last_log_id: Some(last), ..SnapshotMeta::default() };
-        let (mut bytes, copied) = (Vec::new(), self.store.snapshots().copy(&state, &meta));
-        copied.expect("writes").read_to_end(&mut bytes).expect("reads");
+        let mut bytes = Vec::new();
+        encode_snapshot(&mut bytes, &state, &meta).expect("writes");
         let mut receiving = self.store.snapshots().receive().expect("begins");
         bytes.chunks(10_000).for_each(|chunk| receiving.write(chunk).expect("takes"));
         note(&self.notes, &format!("state {} {}", last.index, state.hash()));

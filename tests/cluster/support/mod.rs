@@ -1,5 +1,7 @@
 //! Nodes as processes, clients of several kinds, and checks of what nodes show.
 
+mod commands;
+mod configs;
 mod http;
 mod nodes;
 mod persistent;
@@ -14,6 +16,8 @@ mod service_watch;
 
 use std::{collections::BTreeSet, time::Duration};
 
+pub use commands::{doctor, first_finding, run_command};
+pub use configs::{config, has_config, publish, publish_patiently, random_text};
 pub use http::{call, call_within, metric, shown};
 pub use nodes::{Cluster, Launch, Node, PATIENT};
 pub use persistent::{WriteOutcome, delete, group, leader, put, put_done, read, same_state, voters};

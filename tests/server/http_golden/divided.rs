@@ -65,7 +65,7 @@ fn writes_that_need_the_raft_group_fail_with_the_reason() {
 }
 
 /// Parts of paths that are always served. They are about the node itself or about ephemeral instances.
-const INDEPENDENT: [&str; 20] = [
+const INDEPENDENT: [&str; 21] = [
     "/roster/v1/cluster",
     "/roster/v1/access/",
     "/openapi.json",
@@ -86,6 +86,8 @@ const INDEPENDENT: [&str; 20] = [
     "/client/subscribe/list",
     "/cs/listener",
     "/listener/ip",
+    // It names the cause.
+    "/doctor",
 ];
 
 #[test]

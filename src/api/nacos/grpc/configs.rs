@@ -88,7 +88,9 @@ impl UnaryService {
 fn refused(rejection: &NodeError) -> RequestError {
     match rejection {
         // Not 300, which means that the config does not exist. SDKs try again after this type of response.
-        NodeError::Recovering | NodeError::Late => RequestError::state(503, rejection.to_string()),
+        NodeError::Recovering | NodeError::Unavailable(_) | NodeError::Late => {
+            RequestError::state(503, rejection.to_string())
+        }
         NodeError::Registry(RegistryError::Config(ConfigError::Changed(..))) => {
             RequestError::typed(500, ConfigError::CHANGED_IN_NACOS)
         }

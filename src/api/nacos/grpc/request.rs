@@ -276,7 +276,9 @@ pub(crate) fn refusal(rejection: &NodeError) -> RequestError {
     match rejection {
         // The same error as from a Nacos server that is starting. It must not have the response type of the request, because the
         // Go SDK would take that for an empty list.
-        NodeError::Recovering | NodeError::Late => RequestError::state(300, rejection.to_string()),
+        NodeError::Recovering | NodeError::Unavailable(_) | NodeError::Late => {
+            RequestError::state(300, rejection.to_string())
+        }
         // The same request would fail again, and SDKs do not retry an error with the response type of the request.
         NodeError::Registry(RegistryError::NoRoom(_)) => RequestError::typed(rejection.code(), rejection.to_string()),
         _ => RequestError::thrown(rejection.code(), rejection.to_string()),

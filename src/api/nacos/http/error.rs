@@ -242,7 +242,7 @@ impl From<NodeError> for NacosError {
         let refused = match &rejection {
             NodeError::Registry(refused) => refused,
             NodeError::Recovering => return Self::starting(),
-            NodeError::Late => return Self::unavailable(rejection.to_string()),
+            NodeError::Unavailable(_) | NodeError::Late => return Self::unavailable(rejection.to_string()),
             NodeError::TooLong(_) => return Self::bad_request(rejection.to_string()),
         };
         let bad = |code, message| Self::Refused(StatusCode::BAD_REQUEST, code, message, refused.to_string());

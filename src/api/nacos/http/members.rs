@@ -291,7 +291,7 @@ mod tests {
             ..MemberStatus::default()
         };
         let shown = |member: &MemberStatus| {
-            raft_groups(&Status { part: "member", why: String::new(), member: Some(member.clone()) })
+            raft_groups(&Status { part: "member", member: Some(member.clone()), ..Status::default() })
         };
         let group = &shown(&member)["naming_persistent_service"];
         assert_eq!(*group, json!({"leader": "n2:8848", "raftGroupMember": ["n1:8848", "n2:8848"], "term": 7}));

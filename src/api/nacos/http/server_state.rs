@@ -1,6 +1,7 @@
 //! State, liveness and readiness of the server, and texts for the console.
 
 use roster_auth::AuthMode;
+use roster_cluster::raft::GroupProblem;
 use serde_json::{Value, json};
 
 use super::{members::host_and_port, prelude::*};
@@ -113,5 +114,10 @@ fn readiness(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     if call.api.is_ready() {
         return Ok(healthy_answer(call));
     }
-    Err(NacosError::server_error("naming not in readiness".to_owned()))
+    // Anybody may ask, so the answer names only the kind of the cause.
+    let status = call.api.group.status();
+    let cause = status.problems.iter().find(|problem| problem.stops_serving()).map(GroupProblem::kind);
+    let cause = cause.or((status.part == "broken").then_some("store_failed"));
+    let hint = cause.map(|kind| format!(" ({kind}; `roster doctor` and the log say what to do)")).unwrap_or_default();
+    Err(NacosError::server_error(format!("naming not in readiness{hint}")))
 }

@@ -9,7 +9,10 @@ use openraft::ServerState;
 use roster_model::ClusterVersion;
 
 use super::{machine::Machine, trace::Trace};
-use crate::raft::group::{Participation, RunningRaft};
+use crate::raft::{
+    GroupProblem,
+    group::{Participation, RunningRaft},
+};
 
 /// What is visible of a node at one moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -44,6 +47,8 @@ pub(super) struct Invariants {
 
 fn look(machine: &Machine) -> NodeState {
     let Some(group) = machine.group.upgrade() else { return NodeState { part: "down", ..NodeState::default() } };
+    let is_alarmed = group.rolled_back.is_cancelled() || group.problems.lock().iter().any(GroupProblem::stops_serving);
+    assert!(!is_alarmed, "{} distrusts its data, although all disks keep their promises", machine.name);
     let seen = NodeState { life: machine.lives, ..NodeState::default() };
     match group.part() {
         Participation::Starting => NodeState { part: "starting", ..seen },

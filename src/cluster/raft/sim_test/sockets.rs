@@ -4,11 +4,12 @@ use std::{
     io,
     net::{Ipv4Addr, SocketAddr},
     sync::Arc,
+    time::Duration,
 };
 
 use hyper::Uri;
 use hyper_util::rt::TokioIo;
-use tokio::sync::mpsc;
+use tokio::{sync::mpsc, time::timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 use turmoil::net::{TcpListener, TcpStream};
@@ -46,5 +47,6 @@ impl PeerDialer for SimulatedCalls {
 
 async fn dial(to: Uri) -> io::Result<TokioIo<TcpStream>> {
     let to = to.authority().map(ToString::to_string).unwrap_or_default();
-    Ok(TokioIo::new(TcpStream::connect(to).await?))
+    // The connector of the product has the same timeout.
+    Ok(TokioIo::new(timeout(Duration::from_secs(2), TcpStream::connect(to)).await??))
 }

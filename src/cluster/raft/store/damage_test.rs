@@ -47,7 +47,7 @@ async fn the_error_for_a_damaged_store_says_what_to_do() {
     let (_dir, store_dir) = used().await;
     fs::remove_file(store_dir.join("db/conf")).expect("is there");
     let text = damage(&store_dir);
-    for part in ["is damaged", "remove the whole directory", "new id", "docs/cluster.md", "db/conf"] {
+    for part in ["is damaged", "may be the only copy", "roster cluster recover", "docs/cluster.md", "db/conf"] {
         assert!(text.contains(part), "{text}");
     }
     assert!(text.contains(&store_dir.display().to_string()), "{text}");
@@ -78,8 +78,7 @@ async fn errors_name_missing_files_and_say_what_to_do_about_other_formats() {
     for other in [5, 7] {
         fs::write(store_dir.join("format"), format(other)).expect("writes");
         let error = Store::open(&store_dir).err().expect("has another format").to_string();
-        for part in [&format!("has format {other}"), "only format 6", "start the version", "remove the whole directory"]
-        {
+        for part in [&format!("has format {other}"), "only format 6", "start the version"] {
             assert!(error.contains(part), "{error}");
         }
     }

@@ -289,11 +289,16 @@ impl Disk for Database {
     }
 
     fn witnessed(&self) -> Result<Vec<u8>, StoreError> {
-        let damaged = |how| StoreError::damaged(&self.dir, format!("the file {WITNESS_NAME} is {how}"));
-        let bytes = files::read(&self.dir.join(WITNESS_NAME))?.ok_or_else(|| damaged("missing"))?;
-        match bytes.split_first_chunk() {
-            Some((crc, bytes)) if u32::from_be_bytes(*crc) == crc32fast::hash(bytes) => Ok(bytes.to_vec()),
-            _ => Err(damaged("not as it was written")),
-        }
+        witnessed(&self.dir)
+    }
+}
+
+/// The content of the witness file of a store.
+pub(super) fn witnessed(dir: &Path) -> Result<Vec<u8>, StoreError> {
+    let damaged = |how| StoreError::damaged(dir, format!("the file {WITNESS_NAME} is {how}"));
+    let bytes = files::read(&dir.join(WITNESS_NAME))?.ok_or_else(|| damaged("missing"))?;
+    match bytes.split_first_chunk() {
+        Some((crc, bytes)) if u32::from_be_bytes(*crc) == crc32fast::hash(bytes) => Ok(bytes.to_vec()),
+        _ => Err(damaged("not as it was written")),
     }
 }

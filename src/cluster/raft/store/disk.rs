@@ -53,10 +53,18 @@ pub(super) trait Disk: Send + Sync + 'static {
 
 /// Ends when everything that was written before is durable. The future does not keep the disk open.
 pub(super) fn barrier(disk: &dyn Disk) -> impl Future<Output = Result<(), StoreError>> + Send + use<> {
+    barrier_then(disk, || Ok(()))
+}
+
+/// Like [`barrier`], and then runs `work` on the thread that may block.
+pub(super) fn barrier_then<F>(disk: &dyn Disk, work: F) -> impl Future<Output = Result<(), StoreError>> + Send + use<F>
+where
+    F: FnOnce() -> Result<(), StoreError> + Send + 'static,
+{
     let (sender, receiver) = tokio::sync::oneshot::channel();
     let started = disk.barrier(Box::new(move |result| {
         // The caller may have stopped waiting.
-        let _ = sender.send(result);
+        let _ = sender.send(result.and_then(|()| work()));
     }));
     async move {
         started.await;

@@ -12,6 +12,11 @@ use thiserror::Error;
 
 use crate::raft::store::record::FORMAT;
 
+/// What an operator can do about a damaged file. A node cannot know whether another copy of its data exists.
+pub(crate) const DAMAGE_ADVICE: &str = "Keep the data directory: it may be the only copy. Stop this node. If the other members have a \
+    leader, rename the data directory and start the node with `peers` or `join`: it joins them as a new member. Otherwise \
+    `roster cluster recover --dry-run` shows what can be saved (docs/cluster.md)";
+
 /// Why data could not be stored or read.
 #[derive(Clone, Debug, Error)]
 pub enum StoreError {
@@ -24,13 +29,7 @@ pub enum StoreError {
         cause: Arc<io::Error>,
     },
     /// Acknowledged data is missing or changed. The node may have forgotten its votes, so it must not vote again.
-    #[error(
-        "the store of the raft group in {} is damaged: {what}. This node must not vote any more. To rejoin: stop the \
-         node, remove the whole directory {} and start the node again: it joins the other members with a new id \
-         (docs/cluster.md)",
-        dir.display(),
-        dir.parent().unwrap_or(dir).display()
-    )]
+    #[error("the store of the raft group in {dir} is damaged: {what}. {DAMAGE_ADVICE}")]
     Damaged {
         /// The directory of the store.
         dir: PathBuf,
@@ -39,11 +38,8 @@ pub enum StoreError {
     },
     /// Another version of Roster wrote the data, in another format.
     #[error(
-        "the store of the raft group in {} has format {format}, and this version of Roster reads only format {FORMAT}. \
-         Either start the version of Roster that wrote it. Or stop the node, remove the whole directory {} and start the node \
-         again: it joins the other members with a new id and gets everything from them (docs/cluster.md)",
-        dir.display(),
-        dir.parent().unwrap_or(dir).display()
+        "the store of the raft group in {dir} has format {format}, and this version of Roster reads only format {FORMAT}; \
+         start the version of Roster that wrote it"
     )]
     Format {
         /// The directory of the store.

@@ -123,7 +123,7 @@ mod tests {
         let barrier = || panic!("tried to serialize Uninitialized");
         let flusher = Flusher::start("/x".into(), FirstError::default(), barrier).expect("starts");
         let error = ask(&flusher).await.expect_err("fails").to_string();
-        assert!(error.contains("Uninitialized") && error.contains("To rejoin"), "{error}");
+        assert!(error.contains("Uninitialized") && error.contains("is damaged"), "{error}");
         assert!(matches!(ask(&flusher).await, Err(StoreError::Broken(_))));
     }
 }

@@ -15,22 +15,25 @@ use std::{
     ops::{Bound, ControlFlow, RangeBounds},
     path::Path,
     sync::{Arc, Weak},
+    time::Duration,
 };
 
+use futures_util::{Stream, TryStreamExt, stream};
 use openraft::{
     LogState, OptionalSend, RaftLogReader,
     storage::{IOFlushed, RaftLogStorage},
 };
 use parking_lot::Mutex;
 use prost::Message;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 use crate::raft::{
     codec::encode_vote,
     store::{
         StoreError,
-        disk::{Disk, Tree, barrier},
-        log_meta::{COMMITTED, LogMeta, PURGED, VOTE, encode_entry_id, encode_witness},
+        disk::{Disk, Tree, barrier, barrier_then},
+        log_meta::{COMMITTED, LogMeta, PURGED, VOTE, Witness, encode_entry_id},
+        log_sizes::LogSizes,
         record, runs,
     },
     types::{Entry, LogId, TypeConfig, Vote},
@@ -40,9 +43,11 @@ use crate::raft::{
 /// apply them.
 const CACHED: usize = 4_096;
 const CACHED_BYTES: usize = 1 << 20;
-/// The witness file is updated after this many entries. If the disk loses fewer entries than that, nobody notices.
-const WITNESS_INTERVAL: u64 = 1_024;
-/// Approximate size of one read for a follower.
+/// How long the witness file may lag behind the log. After a crash, damage to newer entries goes unnoticed.
+const WITNESS_LAG: Duration = Duration::from_secs(1);
+/// [`LogStore::grown`] returns after so many bytes.
+const GROWTH_BYTES: usize = 1 << 20;
+/// Approximate size of one read, to replicate or to apply entries.
 const READ_BYTES: usize = 1 << 20;
 
 /// The log. Clones share it.
@@ -55,6 +60,9 @@ struct LogInner {
     disk: Arc<dyn Disk>,
     tail: Mutex<Tail>,
     durable: watch::Sender<DurableRange>,
+    grown: Notify,
+    /// The number of the witness in the file. An earlier one never replaces it.
+    witnessed: Mutex<u64>,
 }
 
 /// The vote, the bounds of the log, and its newest entries.
@@ -63,8 +71,11 @@ struct Tail {
     /// The last entries with their sizes, without a gap.
     entries: VecDeque<(usize, Entry)>,
     bytes: usize,
-    /// The end of the log when the witness file was last updated.
-    witnessed: u64,
+    sizes: LogSizes,
+    /// The bytes since `LogInner::grown` was last notified.
+    growth: usize,
+    /// The number of the last witness that was begun.
+    witnesses: u64,
     /// Number of truncations so far. If it changes while a reader reads, it reads again.
     truncations: u64,
 }
@@ -83,6 +94,8 @@ impl Tail {
         let first = self.meta.entries.map_or(entry.log_id.index, |(first, _)| first);
         self.meta.entries = Some((first, entry.log_id));
         self.bytes += bytes;
+        self.growth += bytes;
+        self.sizes.push(bytes);
         self.entries.push_back((bytes, entry));
         while self.entries.len() > CACHED || self.bytes > CACHED_BYTES {
             self.pop_front();
@@ -98,6 +111,7 @@ impl Tail {
     /// Removes the entries from index `end` on. `last` is the entry before it.
     fn truncate(&mut self, end: u64, last: Option<LogId>) {
         self.truncations += 1;
+        self.sizes.drop_newest(self.meta.end().saturating_sub(end));
         while self.entries.back().is_some_and(|(_, entry)| entry.log_id.index >= end) {
             let cut = self.entries.pop_back();
             self.bytes -= cut.map_or(0, |(bytes, _)| bytes);
@@ -112,6 +126,7 @@ impl Tail {
         while self.entries.front().is_some_and(|(_, entry)| entry.log_id.index <= upto.index) {
             self.pop_front();
         }
+        self.sizes.keep_newest(self.meta.end().saturating_sub(upto.index + 1));
         self.meta.purged = Some(upto);
         self.meta.entries = self
             .meta
@@ -135,10 +150,11 @@ impl Tail {
 }
 
 impl LogStore {
-    pub(super) fn new(disk: Arc<dyn Disk>, meta: LogMeta) -> Self {
+    pub(super) fn new(disk: Arc<dyn Disk>, meta: LogMeta, sizes: LogSizes) -> Self {
         let (durable, _) = watch::channel(DurableRange { end: meta.end(), truncations: 0, failed: None });
-        let tail = Tail { witnessed: meta.end(), meta, entries: VecDeque::new(), bytes: 0, truncations: 0 };
-        Self { inner: Arc::new(LogInner { disk, tail: Mutex::new(tail), durable }) }
+        let tail = Tail { meta, sizes, growth: 0, witnesses: 0, entries: VecDeque::new(), bytes: 0, truncations: 0 };
+        let inner = LogInner { disk, tail: Mutex::new(tail), durable, grown: Notify::new(), witnessed: Mutex::new(0) };
+        Self { inner: Arc::new(inner) }
     }
 
     /// Whether this node has ever voted or appended an entry.
@@ -153,6 +169,61 @@ impl LogStore {
         let mut watched = self.inner.durable.subscribe();
         let reached = watched.wait_for(|durable| durable.failed.is_some() || durable.end >= end).await;
         reached.expect("`inner` holds the sender").failed.clone().map_or(Ok(()), Err)
+    }
+
+    /// The vote and the bounds of the log.
+    pub(crate) fn meta(&self) -> LogMeta {
+        self.inner.tail.lock().meta.clone()
+    }
+
+    /// The size of the entries after `last`, in bytes.
+    pub(crate) fn bytes_after(&self, last: Option<LogId>) -> u64 {
+        let tail = self.inner.tail.lock();
+        tail.sizes.bytes_of_newest(tail.meta.end().saturating_sub(last.map_or(0, |last| last.index + 1)))
+    }
+
+    /// The lowest index from which on the log has no more than so many bytes.
+    pub(crate) fn first_within(&self, bytes: u64) -> u64 {
+        let tail = self.inner.tail.lock();
+        tail.meta.end() - tail.sizes.count_within(bytes)
+    }
+
+    /// Returns when the log has grown by a megabyte. For one caller only.
+    pub(crate) async fn grown(&self) {
+        self.inner.grown.notified().await;
+    }
+
+    /// Keeps the witness file close behind the log. Returns only if the disk fails.
+    pub(crate) async fn maintain_witness(&self) -> StoreError {
+        let mut flushes = self.inner.durable.subscribe();
+        loop {
+            tokio::time::sleep(WITNESS_LAG).await;
+            flushes.mark_unchanged();
+            if let Err(error) = self.update_witness().await {
+                return error;
+            }
+            flushes.changed().await.expect("`inner` holds the sender");
+        }
+    }
+
+    /// Makes the vote and the log durable, and records them in the witness file. From then on, the loss of any entry is noticed.
+    pub(crate) async fn update_witness(&self) -> Result<(), StoreError> {
+        let (number, witness) = {
+            let mut tail = self.inner.tail.lock();
+            tail.witnesses += 1;
+            (tail.witnesses, Witness { vote: tail.meta.vote, last: tail.meta.last() })
+        };
+        let inner = self.inner.clone();
+        // After a barrier, because the witness must not be newer than what is durable.
+        barrier_then(&*self.inner.disk, move || {
+            let mut witnessed = inner.witnessed.lock();
+            if *witnessed > number {
+                return Ok(());
+            }
+            *witnessed = number;
+            inner.disk.witness(&witness.encode())
+        })
+        .await
     }
 
     /// Starts a barrier for the entries before `end`.
@@ -221,7 +292,7 @@ impl LogStore {
         Ok(entries)
     }
 
-    /// The entries after `last` that are certainly committed.
+    /// The next entries after `last` that are certainly committed. Empty at the end.
     pub(super) fn committed_after(&self, last: Option<LogId>) -> Result<Vec<Entry>, StoreError> {
         let (committed, purged) = {
             let meta = &self.inner.tail.lock().meta;
@@ -233,7 +304,7 @@ impl LogStore {
             return Err(StoreError::damaged(self.dir(), what));
         }
         let Some(committed) = committed.filter(|committed| Some(*committed) > last) else { return Ok(Vec::new()) };
-        self.read(last.map_or(0, |last| last.index + 1), committed.index + 1, usize::MAX)
+        self.read(last.map_or(0, |last| last.index + 1), committed.index + 1, READ_BYTES)
     }
 
     /// Its name in error messages.
@@ -285,6 +356,20 @@ impl RaftLogReader<TypeConfig> for LogStore {
         Ok(self.read(from, to, usize::MAX)?)
     }
 
+    /// Reads a megabyte at a time. The default would hold all entries that wait to be applied in memory.
+    async fn entries_stream<RB>(&mut self, range: RB) -> impl Stream<Item = io::Result<Entry>> + OptionalSend
+    where
+        RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
+    {
+        let ((from, to), log) = (bounds(&range), self.clone());
+        let read = move |from| {
+            let entries = log.read(from, to, READ_BYTES)?;
+            let next = entries.last().map(|last| last.log_id.index + 1);
+            io::Result::Ok(next.map(|next| (stream::iter(entries.into_iter().map(Ok)), next)))
+        };
+        stream::try_unfold(from, move |from| std::future::ready(read(from))).try_flatten()
+    }
+
     async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {
         Ok(self.inner.tail.lock().meta.vote)
     }
@@ -308,20 +393,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
         self.set(VOTE, encode_vote(vote).encode_to_vec().into())?;
-        let meta = LogMeta { vote: Some(*vote), ..self.inner.tail.lock().meta.clone() };
-        let (sender, receiver) = tokio::sync::oneshot::channel();
-        let disk = self.inner.disk.clone();
-        // The witness must not be newer than what the barrier makes durable.
-        let witness = encode_witness(&meta);
-        self.flush(meta.end(), move |result| {
-            // The group may have been shut down.
-            let _ = sender.send(result.and_then(|()| disk.witness(&witness)));
-        })
-        .await;
-        let kept = receiver.await.unwrap_or_else(|_| Err(StoreError::no_flusher()));
-        kept?;
         self.inner.tail.lock().meta.vote = Some(*vote);
-        Ok(())
+        Ok(self.update_witness().await?)
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
@@ -343,21 +416,16 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     {
         let entries: Vec<_> = entries.into_iter().collect();
         let bytes = runs::append(&*self.inner.disk, &entries)?;
-        let (end, witness) = {
+        let end = {
             let mut tail = self.inner.tail.lock();
             bytes.into_iter().zip(entries).for_each(|(bytes, entry)| tail.push(bytes, entry));
-            let end = tail.meta.end();
-            let due = end.abs_diff(tail.witnessed) >= WITNESS_INTERVAL;
-            if due {
-                tail.witnessed = end;
+            if tail.growth >= GROWTH_BYTES {
+                tail.growth = 0;
+                self.inner.grown.notify_one();
             }
-            (end, due.then(|| (self.inner.disk.clone(), encode_witness(&tail.meta))))
+            tail.meta.end()
         };
-        self.flush(end, move |result| {
-            let result = result.and_then(|()| witness.map_or(Ok(()), |(disk, witness)| disk.witness(&witness)));
-            callback.io_completed(result.map_err(io::Error::from));
-        })
-        .await;
+        self.flush(end, move |result| callback.io_completed(result.map_err(io::Error::from))).await;
         Ok(())
     }
 
@@ -380,6 +448,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
                 durable.truncations = truncations;
             });
         }
+        // Otherwise the deleted entries would look like a loss after a crash.
+        self.update_witness().await?;
         runs::truncate(&*self.inner.disk, end.max(first), known)?;
         // Barriers that are under way no longer count, so the rest of the log needs a new one.
         self.flush(end, |_| ()).await;
@@ -388,17 +458,13 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn purge(&mut self, log_id: LogId) -> Result<(), io::Error> {
         self.set(PURGED, encode_entry_id(&log_id))?;
-        let meta = {
+        let end = {
             let mut tail = self.inner.tail.lock();
             tail.purge(log_id);
-            tail.meta.clone()
+            tail.meta.end()
         };
-        let (disk, witness) = (self.inner.disk.clone(), encode_witness(&meta));
-        self.flush(meta.end(), move |result| {
-            // If this fails the store is broken, and the next write reports it.
-            let _ = result.and_then(|()| disk.witness(&witness));
-        })
-        .await;
+        // If this fails the store is broken, and the next write reports it.
+        self.flush(end, |_| ()).await;
         tokio::spawn(delete_purged(Arc::downgrade(&self.inner)));
         Ok(())
     }

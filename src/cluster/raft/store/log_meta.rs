@@ -1,6 +1,6 @@
 //! The vote and the bounds of the log, and the witness that shows whether the database lost some of it.
 
-use std::ops::ControlFlow;
+use std::{ops::ControlFlow, path::Path};
 
 use bytes::Bytes;
 use prost::Message;
@@ -11,6 +11,7 @@ use crate::raft::{
     store::{
         StoreError,
         disk::{Disk, Tree},
+        log_sizes::LogSizes,
         record, runs,
     },
     types::{LogId, Vote},
@@ -22,9 +23,9 @@ pub(super) const PURGED: &[u8] = b"purged";
 
 /// The vote and the bounds of the log.
 #[derive(Clone, Debug, Default)]
-pub(super) struct LogMeta {
-    pub(super) vote: Option<Vote>,
-    pub(super) committed: Option<LogId>,
+pub(crate) struct LogMeta {
+    pub(crate) vote: Option<Vote>,
+    pub(crate) committed: Option<LogId>,
     /// The last purged entry.
     pub(super) purged: Option<LogId>,
     /// The index of the first entry, and the id of the last one.
@@ -33,7 +34,7 @@ pub(super) struct LogMeta {
 
 impl LogMeta {
     /// The last entry, purged or not.
-    pub(super) fn last(&self) -> Option<LogId> {
+    pub(crate) fn last(&self) -> Option<LogId> {
         self.entries.map(|(_, last)| last).or(self.purged)
     }
 
@@ -54,7 +55,7 @@ fn read_entry_id(disk: &dyn Disk, key: &[u8]) -> Result<Option<LogId>, StoreErro
 }
 
 /// Reads the vote and the whole log. So a damaged entry is found now and not later.
-pub(super) fn load(disk: &dyn Disk) -> Result<LogMeta, StoreError> {
+pub(super) fn load(disk: &dyn Disk) -> Result<(LogMeta, LogSizes), StoreError> {
     let damaged = |what: String| StoreError::damaged(disk.dir(), what);
     let vote = match record::read(disk, Tree::Meta, VOTE)? {
         Some(bytes) => {
@@ -66,50 +67,63 @@ pub(super) fn load(disk: &dyn Disk) -> Result<LogMeta, StoreError> {
     let (committed, purged) = (read_entry_id(disk, COMMITTED)?, read_entry_id(disk, PURGED)?);
     let from = purged.map_or(0, |purged| purged.index + 1);
     let mut entries: Option<(u64, LogId)> = None;
-    runs::for_each(disk, from, u64::MAX, &mut |_, entry| {
+    let mut sizes = LogSizes::default();
+    runs::for_each(disk, from, u64::MAX, &mut |bytes, entry| {
+        sizes.push(bytes);
         entries = Some((entries.map_or(entry.log_id.index, |(first, _)| first), entry.log_id));
         ControlFlow::Continue(())
     })?;
-    Ok(LogMeta { vote, committed, purged, entries })
+    Ok((LogMeta { vote, committed, purged, entries }, sizes))
 }
 
-/// The content of the witness file: the vote, and the last log entry that can never be truncated.
-pub(super) fn encode_witness(meta: &LogMeta) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    bytes.push(record::FORMAT);
-    let vote = meta.vote.as_ref().map(encode_vote).unwrap_or_default();
-    bytes.extend(vote.encode_length_delimited_to_vec());
-    // An entry that is not committed may be truncated, so its absence would prove nothing.
-    let certain = meta.committed.filter(|committed| committed.index < meta.end()).max(meta.purged);
-    bytes.extend(certain.map(|id| encode_log_id(&id).encode_length_delimited_to_vec()).unwrap_or_default());
-    bytes
+/// The content of the witness file: what the database had made durable when the file was written.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Witness {
+    pub(super) vote: Option<Vote>,
+    /// The last log entry. Before the log is truncated, the witness is set back.
+    pub(super) last: Option<LogId>,
+}
+
+impl Witness {
+    pub(super) fn encode(&self) -> Vec<u8> {
+        let mut bytes = vec![record::FORMAT];
+        bytes.extend(self.vote.as_ref().map(encode_vote).unwrap_or_default().encode_length_delimited_to_vec());
+        bytes.extend(self.last.map(|id| encode_log_id(&id).encode_length_delimited_to_vec()).unwrap_or_default());
+        bytes
+    }
+
+    /// Decodes the witness of the store in `dir`. That of a new store is empty.
+    pub(super) fn decode(dir: &Path, bytes: &[u8]) -> Result<Self, StoreError> {
+        let Some((format, mut rest)) = bytes.split_first() else { return Ok(Self::default()) };
+        if *format != record::FORMAT {
+            return Err(StoreError::format(dir, *format));
+        }
+        let unreadable = |error: prost::DecodeError| StoreError::damaged(dir, format!("the witness: {error}"));
+        let ballot = proto::Ballot::decode_length_delimited(&mut rest).map_err(unreadable)?;
+        let last =
+            (!rest.is_empty()).then(|| proto::LogId::decode_length_delimited(rest)).transpose().map_err(unreadable)?;
+        let vote = decode_vote(Some(ballot)).ok().filter(|_| ballot != proto::Ballot::default());
+        Ok(Self { vote, last: last.map(decode_log_id) })
+    }
 }
 
 /// Fails if the store has less than the witness file says. `applied` is the last applied log entry.
 pub(super) fn check_witness(disk: &dyn Disk, meta: &LogMeta, applied: Option<LogId>) -> Result<(), StoreError> {
-    let witness = disk.witnessed()?;
-    let Some((format, mut rest)) = witness.split_first() else { return Ok(()) };
-    if *format != record::FORMAT {
-        return Err(StoreError::format(disk.dir(), *format));
-    }
-    let unreadable = |error: prost::DecodeError| StoreError::damaged(disk.dir(), format!("the witness: {error}"));
-    let ballot = proto::Ballot::decode_length_delimited(&mut rest).map_err(unreadable)?;
-    let voted = decode_vote(Some(ballot)).map_err(|error| StoreError::damaged(disk.dir(), error))?;
-    if ballot != proto::Ballot::default()
-        && meta.vote.is_none_or(|vote| vote.partial_cmp(&voted).is_none_or(|order| order.is_lt()))
+    let witness = Witness::decode(disk.dir(), &disk.witnessed()?)?;
+    if let Some(voted) = witness.vote
+        && !meta.vote.is_some_and(|vote| vote >= voted)
     {
         let now = meta.vote.map_or("none".to_owned(), |vote| vote.to_string());
         let what = format!("this node voted {voted}, but the database has the vote {now}");
         return Err(StoreError::damaged(disk.dir(), what));
     }
-    if !rest.is_empty() {
-        let certain = decode_log_id(proto::LogId::decode_length_delimited(&mut rest).map_err(unreadable)?);
-        let reached = applied.max(meta.last());
-        if reached < Some(certain) {
-            let now = reached.map_or("nothing".to_owned(), |id| id.to_string());
-            let what = format!("the log reached entry {certain}, but now it ends with {now}");
-            return Err(StoreError::damaged(disk.dir(), what));
-        }
+    let reached = applied.max(meta.last());
+    if let Some(last) = witness.last
+        && reached < Some(last)
+    {
+        let now = reached.map_or("nothing".to_owned(), |id| format!("entry {}", id.index));
+        let what = format!("the log reached entry {}, but now it ends with {now}", last.index);
+        return Err(StoreError::damaged(disk.dir(), what));
     }
     Ok(())
 }

@@ -1,8 +1,18 @@
 //! Opens the store each time raft starts.
 
-use std::{fs, path::PathBuf};
+use std::{
+    fs,
+    fs::File,
+    io,
+    path::{Path, PathBuf},
+};
 
-use crate::raft::store::{Store, StoreError};
+use roster_runtime::durable;
+
+use crate::raft::store::{
+    Store, StoreError,
+    salvage::{DATABASE_FILE, UNOPENED_COPY},
+};
 
 /// The place where a node's store is kept.
 pub(crate) trait Medium: Send + Sync {
@@ -18,10 +28,31 @@ pub(crate) struct OnDisk(pub(crate) PathBuf);
 
 impl Medium for OnDisk {
     fn open(&self) -> Result<Store, StoreError> {
-        Store::open(&self.0)
+        // sled overwrites what follows a damaged place while it opens its file. So `salvage.rs` needs a copy from before.
+        let copy = self.0.join(UNOPENED_COPY);
+        if !copy.exists()
+            && let Err(error) = copy_if_room(&self.0.join(DATABASE_FILE), &copy)
+            && error.kind() != io::ErrorKind::NotFound
+        {
+            tracing::warn!(%error, "opening the database without a copy of it");
+        }
+        let opened = Store::open(&self.0);
+        // There may be no copy.
+        let _ =
+            if opened.is_ok() { fs::remove_file(&copy) } else { File::open(&copy).and_then(|file| file.sync_all()) };
+        opened
     }
 
     fn clear(&self) -> Result<(), StoreError> {
         fs::remove_dir_all(&self.0).map_err(|cause| StoreError::io(&self.0, cause))
     }
+}
+
+fn copy_if_room(from: &Path, to: &Path) -> io::Result<()> {
+    let disk = rustix::fs::statvfs(from)?;
+    if disk.f_bavail * disk.f_frsize < 2 * from.metadata()?.len() {
+        return Err(io::ErrorKind::StorageFull.into());
+    }
+    fs::copy(from, durable::beside(to))?;
+    fs::rename(durable::beside(to), to)
 }

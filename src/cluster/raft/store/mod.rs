@@ -8,8 +8,9 @@
 //! The directory contains:
 //! - `format`: the version of the store.
 //! - `db/`: the database, with the log, the vote and the newest changes of the applied state.
+//! - `db-unopened`: a copy of the database's file while the store opens. It stays if the store is damaged.
 //! - `snapshots/`: the whole applied state at some log entry.
-//! - `witness`: a second copy of the vote and of the last committed log entry. If the database has less, it lost data.
+//! - `witness`: a second copy of the vote and of the id of the last log entry. If the database has less, it lost data.
 
 mod applied;
 #[cfg(test)]
@@ -21,6 +22,7 @@ mod files;
 mod flush;
 mod log;
 mod log_meta;
+mod log_sizes;
 mod medium;
 #[cfg(test)]
 pub(crate) mod memory;
@@ -28,6 +30,7 @@ mod record;
 mod runs;
 #[cfg(test)]
 mod runs_test;
+mod salvage;
 mod snapshot_file;
 mod snapshots;
 #[cfg(test)]
@@ -39,11 +42,15 @@ use bytes::Bytes;
 
 pub(super) use self::{
     applied::AppliedStore,
+    error::DAMAGE_ADVICE,
     medium::{Medium, OnDisk},
+    salvage::salvage,
+    snapshot_file::read as decode_snapshot,
 };
 pub use self::{
     error::StoreError,
     log::LogStore,
+    snapshot_file::write as encode_snapshot,
     snapshots::{IncomingSnapshot, SnapshotData, Snapshots, read_snapshot},
 };
 pub use crate::raft::{
@@ -87,12 +94,12 @@ impl Store {
     }
 
     fn on(disk: Arc<dyn Disk>, snapshots: &Path) -> Result<Self, StoreError> {
-        let meta = log_meta::load(&*disk)?;
+        let (meta, sizes) = log_meta::load(&*disk)?;
         let (snapshots, mut state) = Snapshots::open(snapshots)?;
         let applied = AppliedStore::new(disk.clone());
         applied.load(&mut state)?;
         log_meta::check_witness(&*disk, &meta, state.meta.last_log_id)?;
-        let log = LogStore::new(disk.clone(), meta);
+        let log = LogStore::new(disk.clone(), meta, sizes);
         while log.delete_some_purged()? {}
         catch_up(&log, &applied, &mut state)?;
         let shared = Arc::new(SharedAppliedState::new(state));
@@ -134,13 +141,18 @@ impl Store {
 
 /// Applies the committed log entries that the stored state lacks.
 fn catch_up(log: &LogStore, applied: &AppliedStore, state: &mut AppliedState) -> Result<(), StoreError> {
-    for entry in log.committed_after(state.meta.last_log_id)? {
-        let entry = DecodedEntry::decode(entry).map_err(|error| StoreError::io(log.dir(), error))?;
-        let mut effects = Effects::default();
-        state.apply(entry, &mut effects);
-        applied.add(effects.pairs, state.meta.clone())?;
+    loop {
+        let entries = log.committed_after(state.meta.last_log_id)?;
+        if entries.is_empty() {
+            return Ok(());
+        }
+        for entry in entries {
+            let entry = DecodedEntry::decode(entry).map_err(|error| StoreError::io(log.dir(), error))?;
+            let mut effects = Effects::default();
+            state.apply(entry, &mut effects);
+            applied.add(effects.pairs, state.meta.clone())?;
+        }
     }
-    Ok(())
 }
 
 /// The prefix keeps these keys apart from those of the log.

@@ -21,13 +21,13 @@ pub(super) const PART: usize = 4_096 - HEAD;
 pub(super) type SealedRecord = (Vec<u8>, Option<Bytes>);
 
 /// The database key of a part. Keys of the same length keep their order, and no record can be taken for a part of another.
-fn part_key(key: &[u8], part: u32) -> Vec<u8> {
+pub(super) fn part_key(key: &[u8], part: u32) -> Vec<u8> {
     let length = u32::try_from(key.len()).expect("keys are short");
     [&length.to_be_bytes(), key, &part.to_be_bytes()].concat()
 }
 
 /// The checksum covers the key too, so that a value under a wrong key is found.
-fn checksum(key: &[u8], rest: &[u8]) -> u32 {
+pub(super) fn checksum(key: &[u8], rest: &[u8]) -> u32 {
     let mut crc = crc32fast::Hasher::new();
     crc.update(key);
     crc.update(rest);

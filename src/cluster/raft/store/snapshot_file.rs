@@ -26,7 +26,7 @@ const LONGEST: usize = 64 << 20;
 const BLOCK_BYTES: usize = 1 << 16;
 
 /// Writes a state, the log entry that it ends with, and the members at that point.
-pub(super) fn write(out: &mut impl Write, state: &State, meta: &SnapshotMeta) -> io::Result<()> {
+pub fn write(out: &mut impl Write, state: &State, meta: &SnapshotMeta) -> io::Result<()> {
     // The checksum is computed behind the buffer, because that is faster for many short writes.
     let mut out = io::BufWriter::with_capacity(1 << 16, ChecksumWriter { inner: out, crc: crc32fast::Hasher::new() });
     out.write_all(&[FORMAT])?;
@@ -50,7 +50,7 @@ pub(super) fn write(out: &mut impl Write, state: &State, meta: &SnapshotMeta) ->
 }
 
 /// Reads a snapshot of `size` bytes. `from` is its name in error messages.
-pub(super) fn read(from: &str, input: impl Read, size: u64) -> Result<(State, SnapshotMeta), StoreError> {
+pub(crate) fn read(from: &str, input: impl Read, size: u64) -> Result<(State, SnapshotMeta), StoreError> {
     let refused = |what: String| StoreError::Snapshot { from: from.to_owned(), what };
     let Some(left) = size.checked_sub(4) else { return Err(refused("it is cut off".into())) };
     let input = io::BufReader::with_capacity(1 << 16, input);
@@ -78,6 +78,16 @@ pub(super) fn read(from: &str, input: impl Read, size: u64) -> Result<(State, Sn
         return Err(refused("the fingerprint of its state is wrong".into()));
     }
     Ok((state, meta))
+}
+
+/// Whether the checksum at the end of a snapshot of `size` bytes is right. That is much cheaper than decoding it.
+pub(super) fn is_intact(mut input: impl Read, size: u64) -> io::Result<bool> {
+    let mut stored = [0; 4];
+    let Some(content) = size.checked_sub(4) else { return Ok(false) };
+    let mut computed = ChecksumWriter { inner: io::sink(), crc: crc32fast::Hasher::new() };
+    io::copy(&mut input.by_ref().take(content), &mut computed)?;
+    input.read_exact(&mut stored)?;
+    Ok(u32::from_be_bytes(stored) == computed.crc.finalize())
 }
 
 /// Computes the checksum of everything that is written.

@@ -7,7 +7,7 @@
 
 use std::{
     fs::{self, File},
-    io::{self, Seek, Write},
+    io::{self, Write},
     os::unix::fs::FileExt,
     path::{Path, PathBuf},
     sync::{
@@ -59,6 +59,11 @@ impl SnapshotData {
         let mut bytes = vec![0; left.min(most)];
         self.file.read_exact_at(&mut bytes, offset)?;
         Ok(bytes.into())
+    }
+
+    /// Whether its checksum is right. May block on the disk.
+    pub(crate) fn is_intact(&self) -> bool {
+        snapshot_file::is_intact(SnapshotReader { data: self, offset: 0 }, self.size).unwrap_or(false)
     }
 
     /// Reads the whole snapshot. `name` is its name in error messages.
@@ -178,14 +183,6 @@ impl Snapshots {
         Ok((meta.clone(), data))
     }
 
-    /// Writes a state to a file without a name and returns it, positioned at the start. May block on the disk.
-    pub fn copy(&self, state: &State, meta: &SnapshotMeta) -> Result<File, StoreError> {
-        let mut file = self.receive()?.file;
-        let written = snapshot_file::write(&mut file, state, meta).and_then(|()| file.rewind());
-        written.map_err(|cause| StoreError::io(&self.inner.dir, cause))?;
-        Ok(file)
-    }
-
     /// Creates a file for a snapshot from another node. May block on the disk.
     pub fn receive(&self) -> Result<IncomingSnapshot, StoreError> {
         let number = self.inner.received.fetch_add(1, Ordering::Relaxed);
@@ -206,7 +203,7 @@ fn name(last: Option<LogId>) -> String {
 }
 
 /// The names of all snapshots in a directory, the oldest first.
-fn names(dir: &Path) -> io::Result<Vec<String>> {
+pub(super) fn names(dir: &Path) -> io::Result<Vec<String>> {
     let mut names = Vec::new();
     for entry in fs::read_dir(dir)? {
         let name = entry?.file_name().to_string_lossy().into_owned();

@@ -18,7 +18,7 @@ use roster_wire::raft::{decode_command, encode_command};
 use tempfile::TempDir;
 
 use super::{memory::MemoryDisk, *};
-use crate::raft::types::{Entry, LeaderId, LogId, RaftCommand, SnapshotMeta, TypeConfig, Vote};
+use crate::raft::types::{Entry, LeaderId, LogId, RaftCommand, TypeConfig, Vote};
 
 fn command(number: u64, proposal: &Proposal) -> RaftCommand {
     RaftCommand(encode_command(&ProposalId { origin: 7, number, oldest: 0 }, proposal))
@@ -162,11 +162,11 @@ async fn entries_are_applied_only_after_they_are_durable() {
     let (dir, disk, store) = in_memory();
     let (mut log, mut machine) = (store.log(), machine(&store));
     disk.slow_down(Duration::from_secs(1));
-    let began = tokio::time::Instant::now();
     log.append(entries(1, 0..3), openraft::storage::IOFlushed::noop()).await.expect("appends");
     assert_eq!(ids(&log.try_get_log_entries(0..9).await.expect("reads")), [0, 1, 2]);
-    // Truncate and append again. The first barrier must not count for the new entries.
+    // Truncate and append again. Earlier barriers must not count for the new entries.
     log.truncate_after(Some(LogId::new(LeaderId::new(1, 1), 0))).await.expect("cuts");
+    let began = tokio::time::Instant::now();
     tokio::time::sleep(Duration::from_millis(500)).await;
     log.append(entries(2, 1..3), openraft::storage::IOFlushed::noop()).await.expect("appends");
     apply(&mut machine, log.try_get_log_entries(0..9).await.expect("reads")).await;
@@ -336,13 +336,4 @@ async fn a_snapshot_stays_readable_after_its_file_is_deleted() {
     }
     assert_eq!(std::fs::read_dir(dir.path()).expect("a directory").count(), 2, "two are kept");
     assert_eq!(first.read_at(0, usize::MAX).expect("reads"), bytes);
-}
-
-/// So nobody has to delete it, even if its caller is gone.
-#[test]
-fn a_backup_leaves_no_file_behind() {
-    let (dir, _disk, store) = in_memory();
-    let copy = store.snapshots().copy(&State::default(), &SnapshotMeta::default()).expect("writes");
-    assert!(copy.metadata().expect("is there").len() > 0);
-    assert_eq!(std::fs::read_dir(dir.path()).expect("a directory").count(), 0);
 }

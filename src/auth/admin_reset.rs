@@ -1,0 +1,81 @@
+//! Resets a lost admin password for whoever can write the data directory of a node.
+//!
+//! `roster user reset-admin` leaves a file there with the user and the hash of the new password. The node proposes that change
+//! like any other, and removes the file. So authentication stays on all the time.
+
+use std::{
+    fs,
+    io::Write,
+    os::unix::fs::{MetadataExt, fchown},
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+
+use roster_engine::acl::{AccessTarget, OperationId};
+use roster_model::{ADMIN_ROLE, AccessOperation, Proposal, RoleMember, User};
+use roster_runtime::durable;
+
+use crate::{Authorizer, audit::AuditEntry, password::hash_password};
+
+/// The file is in the directory of Raft, which only the node's account can write, even if the data directory is shared.
+const FOLDER: &str = "raft";
+const NAME: &str = "admin-reset";
+/// Pause between two looks for the file.
+const INTERVAL: Duration = Duration::from_secs(2);
+
+/// Asks the node with this data directory to make `user` an admin with this password. Returns the file of the request, which exists
+/// until the change is committed. Fails if the directory is not that of a node, or the password is too long.
+pub fn request_admin_reset(data: &Path, user: &str, password: &str) -> anyhow::Result<PathBuf> {
+    let dir = data.join(FOLDER);
+    let owner = fs::metadata(&dir)?.uid();
+    let request = serde_json::to_vec(&User::new(user, &hash_password(password)?))?;
+    durable::replace(&dir, NAME, |file| {
+        // The command may run as root, and the node must be able to read the file.
+        fchown(&*file, Some(owner), None)?;
+        file.write_all(&request)
+    })?;
+    Ok(dir.join(NAME))
+}
+
+impl Authorizer {
+    /// Applies each request of [`request_admin_reset`] in this data directory. Never returns.
+    pub async fn apply_admin_resets(self: Arc<Self>, data: PathBuf) {
+        let file = data.join(FOLDER).join(NAME);
+        loop {
+            self.group.recovered().await;
+            if file.exists()
+                && let Err(error) = self.apply_admin_reset(&file).await
+            {
+                tracing::warn!(%error, file = %file.display(), "the admin password is not reset yet");
+            }
+            tokio::time::sleep(INTERVAL).await;
+        }
+    }
+
+    async fn apply_admin_reset(self: &Arc<Self>, file: &Path) -> anyhow::Result<()> {
+        let request = fs::read(file)?;
+        let user: User = serde_json::from_slice(&request)?;
+        self.group.catch_up().await?;
+        let (name, rules) = (user.name.clone(), self.rules());
+        let mut operations = vec![if rules.password(&name).is_some() {
+            AccessOperation::SetPassword(user)
+        } else {
+            AccessOperation::CreateUser(user)
+        }];
+        if !rules.is_admin(&name) {
+            operations.push(AccessOperation::AddRole(RoleMember { role: ADMIN_ROLE.into(), user: name.clone() }));
+        }
+        for operation in operations {
+            self.group.propose(Proposal::Access(operation)).await?;
+        }
+        tracing::warn!(user = %name, "reset an admin password, as requested in the data directory");
+        let entry = self.node().audit_entry(OperationId::SetPassword, &AccessTarget::Account(name));
+        self.audit.write(vec![AuditEntry { agent: "roster user reset-admin".into(), status: 200, ..entry }]).await;
+        // A newer request may have replaced this one.
+        if fs::read(file)? == request {
+            durable::remove(file)?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,93 @@
+//! Faults of the files in a data directory. They hit one follower while the other voters are healthy.
+
+use std::{fs, time::Duration};
+
+use anyhow::{Context, Result};
+use serde_json::Value;
+use tokio::time::{sleep, timeout};
+
+use crate::{
+    data_files::{copy_directory, files_below, flip_bit},
+    inject::{Injection, Injector, name, processes::LOOK},
+    nodes::READY,
+};
+
+/// How long a node acknowledges entries that its rollback takes away.
+const LOST_WORK: Duration = Duration::from_secs(1);
+/// A rollback goes unnoticed if the leader changes at that moment. Then it is repeated.
+const ATTEMPTS: usize = 3;
+
+impl Injector {
+    /// Flips a bit after a clean stop. If the node reports the damage, it is repaired as its message advises.
+    pub(super) async fn damage_file(&mut self, wanted: usize) -> Result<Injection> {
+        let node = self.healthy_follower(wanted).await?;
+        let before = self.member(node).await.context("the node is not a member")?;
+        let process = &self.nodes.all[node];
+        process.terminate().await?;
+        let files = files_below(&process.data.join("raft/store"));
+        let file = &files[self.chance.below(files.len())];
+        let bit = flip_bit(file, self.chance.below(u32::MAX as usize) as u64)?;
+        let damage = format!("bit {bit} of {}", file.strip_prefix(&process.data)?.display());
+        self.nodes.launch(node)?;
+        // With a damaged store it becomes a read replica, and the callers check what it answers.
+        self.nodes.ready(node).await?;
+        if self.raft(node).await["part"] == "member" {
+            return Ok(Injection { target: name(node), evidence: Some(format!("{damage} was not in use")) });
+        }
+        sleep(LOST_WORK).await;
+        process.terminate().await?;
+        process.empty()?;
+        self.nodes.launch(node)?;
+        let rejoined = self.rejoined(node, before).await?;
+        self.nodes.ready(node).await?;
+        Ok(Injection { target: name(node), evidence: Some(format!("it noticed {damage}, and {rejoined}")) })
+    }
+
+    pub(super) async fn roll_back_disk(&mut self, wanted: usize) -> Result<Injection> {
+        for _ in 0..ATTEMPTS {
+            let node = self.healthy_follower(wanted).await?;
+            let before = self.member(node).await.context("the node is not a member")?;
+            let process = &self.nodes.all[node];
+            let (copy, quarantine) = (process.data.with_extension("copy"), process.data.join("raft.quarantine"));
+            process.terminate().await?;
+            copy_directory(&process.data, &copy)?;
+            self.nodes.launch(node)?;
+            self.nodes.ready(node).await?;
+            sleep(LOST_WORK).await;
+            self.healthy_follower(node).await?;
+            let term = self.raft(node).await["term"].take();
+            process.terminate().await?;
+            process.empty()?;
+            fs::rename(&copy, &process.data)?;
+            self.nodes.launch(node)?;
+            self.nodes.ready(node).await?;
+            if quarantine.exists() || self.raft(node).await["term"] == term {
+                let evidence = self.rejoined(node, before).await?;
+                self.nodes.ready(node).await?;
+                fs::remove_dir_all(&quarantine).context("the node has not kept its rolled-back data")?;
+                return Ok(Injection { target: name(node), evidence: Some(evidence) });
+            }
+        }
+        Ok(Injection { target: name(wanted), evidence: None })
+    }
+
+    /// Waits until all nodes vote and have what the leader has now. Returns `wanted`, or the next node if that one leads.
+    async fn healthy_follower(&self, wanted: usize) -> Result<usize> {
+        let count = self.nodes.all.len();
+        let committed = self.raft(self.nodes.leader().await?).await["committed"].as_u64();
+        let all_current = async {
+            for node in 0..count {
+                while self.member(node).await.is_none() || self.raft(node).await["applied"].as_u64() < committed {
+                    sleep(LOOK).await;
+                }
+            }
+        };
+        timeout(READY, all_current).await.context("not all nodes catch up, although the network is healthy")?;
+        Ok(if self.nodes.leader().await? == wanted { (wanted + 1) % count } else { wanted })
+    }
+
+    /// The Raft status of a node. Null if it does not answer.
+    async fn raft(&self, node: usize) -> Value {
+        self.nodes.cluster(node).await.unwrap_or_default()["raft"].take()
+    }
+}

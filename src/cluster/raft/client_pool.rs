@@ -1,0 +1,73 @@
+//! Open connections to other nodes. On a slow link a new connection takes longer than an election, so they are kept.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use compact_str::CompactString;
+use parking_lot::Mutex;
+use roster_net::grpc::raft_client::RaftClient;
+use tokio::time::sleep;
+use tonic::{Response, Status};
+
+use crate::{
+    peer::{HANDSHAKE_TIMEOUT, MESSAGE_BYTES, PeerDialer},
+    raft::network::MemberClient,
+};
+
+/// After this time without an answer, a request is also sent on a new connection.
+const HEDGE_DELAY: Duration = Duration::from_millis(400);
+
+/// One client for each main address.
+pub(super) struct ClientPool {
+    dialer: Arc<dyn PeerDialer>,
+    clients: Mutex<BTreeMap<CompactString, MemberClient>>,
+}
+
+impl ClientPool {
+    pub(super) fn new(dialer: Arc<dyn PeerDialer>) -> Self {
+        Self { dialer, clients: Mutex::default() }
+    }
+
+    /// A client with a connection of its own, which opens with the first request.
+    pub(super) fn connect(&self, address: &str) -> Result<MemberClient, Status> {
+        let channel = self.dialer.channel(address).map_err(|illegal| Status::invalid_argument(illegal.to_string()))?;
+        Ok(RaftClient::new(channel).max_decoding_message_size(MESSAGE_BYTES).max_encoding_message_size(MESSAGE_BYTES))
+    }
+
+    /// The shared client of a node.
+    pub(super) fn get(&self, address: &str) -> Result<MemberClient, Status> {
+        let mut clients = self.clients.lock();
+        if let Some(client) = clients.get(address) {
+            return Ok(client.clone());
+        }
+        let client = self.connect(address)?;
+        clients.insert(address.into(), client.clone());
+        Ok(client)
+    }
+
+    /// Drops the clients of all other addresses. Their next request opens a new connection.
+    pub(super) fn retain(&self, is_kept: impl Fn(&str) -> bool) {
+        self.clients.lock().retain(|address, _| is_kept(address));
+    }
+
+    /// Sends a small request that may be repeated. If the answer is late, the link may be slow or the connection dead. Only a second
+    /// connection can tell, so the request is hedged on one. The pool keeps the connection that answers first.
+    pub(super) async fn hedged<T, F>(&self, address: &str, request: impl Fn(MemberClient) -> F) -> Result<T, Status>
+    where
+        F: Future<Output = Result<Response<T>, Status>>,
+    {
+        let hedge = async {
+            sleep(HEDGE_DELAY).await;
+            let client = self.connect(address)?;
+            let answer = Box::pin(request(client.clone())).await?;
+            self.clients.lock().insert(address.into(), client);
+            Ok::<_, Status>(answer)
+        };
+        let first = request(self.get(address)?);
+        tokio::select! {
+            biased;
+            answer = first => answer.map(Response::into_inner),
+            Ok(answer) = hedge => Ok(answer.into_inner()),
+            () = sleep(HANDSHAKE_TIMEOUT) => Err(Status::deadline_exceeded("no answer in time")),
+        }
+    }
+}

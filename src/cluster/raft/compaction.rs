@@ -1,0 +1,44 @@
+//! Limits the log in bytes. Openraft limits it only in entries, and one entry may have a megabyte.
+
+use std::{convert::Infallible, sync::atomic::Ordering::Relaxed, time::Duration};
+
+use openraft::errors::Fatal;
+
+use crate::raft::{
+    group::RunningRaft,
+    types::{RaftMetrics, TypeConfig},
+};
+
+/// A snapshot is due when the entries after the last one have so many bytes, and more than that snapshot. The second condition
+/// keeps the cost of snapshots in proportion to the changes.
+const SNAPSHOT_BYTES: u64 = 16 << 20;
+/// So many bytes of the newest entries are not purged, so that a follower that was away briefly needs no snapshot.
+const KEPT_BYTES: u64 = 8 << 20;
+/// After this time a snapshot is asked for again.
+const SNAPSHOT_RETRY: Duration = Duration::from_secs(5);
+
+impl RunningRaft {
+    /// Writes snapshots and purges the log as it grows. Returns only if Raft has failed.
+    pub(super) async fn compact_log(&self) -> Result<Infallible, Fatal<TypeConfig>> {
+        loop {
+            let known = self.metrics().snapshot;
+            let size = self.snapshots.newest().map_or(0, |(_, file)| file.size());
+            let is_due =
+                self.log.bytes_after(known) >= SNAPSHOT_BYTES.max(size) && self.shared.checkpoint().last > known;
+            if is_due {
+                self.raft.trigger().snapshot().await?;
+                let is_written = |metrics: &RaftMetrics| metrics.snapshot > known;
+                let _ = self.raft.wait(Some(SNAPSHOT_RETRY)).metrics(is_written, "the snapshot is written").await;
+            }
+            if let Some(snapshot) = self.metrics().snapshot {
+                let first_kept = self.log.first_within(KEPT_BYTES).min(snapshot.index + 1);
+                if self.signals.first_kept.fetch_max(first_kept, Relaxed) < first_kept {
+                    self.raft.trigger().purge_log(first_kept - 1).await?;
+                }
+            }
+            if !is_due {
+                self.log.grown().await;
+            }
+        }
+    }
+}

@@ -1,0 +1,184 @@
+//! A member checks its own data against what the other nodes say (decision 58).
+//!
+//! Raft assumes that a disk keeps what it has acknowledged, and that all nodes are in one group. These checks find where that is
+//! false. A node only ever takes itself out of service, so a stray node cannot stop a healthy cluster.
+
+use std::time::Duration;
+
+use compact_str::CompactString;
+use tokio::time::sleep;
+
+use crate::raft::{
+    GroupProblem,
+    bootstrap::NodeStatus,
+    checkpoint::exclude_each_other,
+    group::{Group, RunningRaft},
+    lifecycle::StopReason,
+    types::{LogId, RaftMembership, Vote},
+};
+
+/// Pause between two checks.
+const INTERVAL: Duration = Duration::from_secs(2);
+
+impl RunningRaft {
+    /// Checks a request of the leader with this `vote`, before Raft acts on it. `entries` are in the log of that leader, and this member
+    /// has `acknowledged` an index to it. Returns false if Raft must stop on this node.
+    pub(super) fn check_leader(
+        &self,
+        vote: Vote,
+        mut entries: impl Iterator<Item = LogId>,
+        acknowledged: Option<u64>,
+    ) -> bool {
+        // In this order, because an entry of a newer leader is applied only after its vote is stored.
+        let applied = self.shared.checkpoint().last;
+        let log = self.log.meta();
+        if log.vote.is_some_and(|own| own > vote) {
+            // A former leader knows nothing of today's log. Raft refuses its request.
+            return true;
+        }
+        let reason = if applied.is_some_and(|applied| entries.any(|entry| exclude_each_other(applied, entry))) {
+            StopReason::Diverged
+        } else if applied.into_iter().chain(log.last()).map(|last| last.index).max() < acknowledged {
+            StopReason::RolledBack
+        } else {
+            return true;
+        };
+        self.signals.stop(reason);
+        false
+    }
+}
+
+impl Group {
+    /// Repeats the check. Never returns.
+    pub(super) async fn cross_check_regularly(&self, running: &RunningRaft) {
+        loop {
+            self.cross_check(running).await;
+            sleep(INTERVAL.mul_f64(self.jitter())).await;
+        }
+    }
+
+    /// To be called before this node becomes ready. If its group lacks a majority of the configured nodes, they are asked first.
+    pub(super) async fn cross_check_if_minority(&self, running: &RunningRaft) {
+        let members = running.members();
+        if self.other_seeds(&members).count() >= members.nodes().count() {
+            self.cross_check(running).await;
+        }
+    }
+
+    /// The configured nodes that are not members.
+    fn other_seeds(&self, members: &RaftMembership) -> impl Iterator<Item = CompactString> {
+        let is_other = |seed: &&CompactString| {
+            **seed != self.address() && members.nodes().all(|(_, member)| member.address != **seed)
+        };
+        self.bootstrap.seeds.iter().filter(is_other).cloned()
+    }
+
+    async fn cross_check(&self, running: &RunningRaft) {
+        let (own, members) = (running.identity, running.members());
+        let committed = running.metrics().committed_membership_config;
+        let known_at = committed.log_id().map_or(0, |at| at.index);
+        let addresses = running.other_addresses().into_iter().chain(self.other_seeds(&members)).collect();
+        let (answers, _) = self.ask_all(addresses, Some(running.shared.checkpoint())).await;
+
+        // The other members stop sending anything to a removed node, so it learns of its removal only here.
+        let has_removed_us = |other: &&NodeStatus| {
+            other.group() == Some(own.group) && other.members_at > known_at && !other.members.contains(&own.id)
+        };
+        if committed.get_node(&own.id).is_some()
+            && let Some(other) = answers.iter().find(has_removed_us)
+        {
+            // If a later member has this address, this directory is from before that member.
+            let is_replaced = other.addresses.iter().any(|address| *address == self.address());
+            return running.signals.stop(if is_replaced { StopReason::RolledBack } else { StopReason::Removed });
+        }
+        if members.get_node(&own.id).is_none() {
+            // This node is joining, and has not received today's members yet.
+            return;
+        }
+        let problems = [
+            compare_states(running, &members, &answers, &self.problems.lock()),
+            self.find_separate_cluster(running, &members, &answers),
+            find_missing_quorum(running, &members, &answers),
+        ];
+        self.set_problems(problems.into_iter().flatten().collect());
+    }
+
+    fn find_separate_cluster(
+        &self,
+        running: &RunningRaft,
+        members: &RaftMembership,
+        answers: &[NodeStatus],
+    ) -> Option<GroupProblem> {
+        // The last answer of a node counts while it is silent. Otherwise its restart would make this node ready.
+        let mut foreign = running.foreign_nodes.lock();
+        for other in answers {
+            match other.group() {
+                Some(group) if group != running.identity.group && other.has_data => {
+                    foreign.insert(other.address.clone());
+                }
+                None if other.has_data => {}
+                _ => {
+                    foreign.remove(&other.address);
+                }
+            }
+        }
+        let own = members.nodes().filter(|(_, member)| !foreign.contains(&member.address)).count();
+        // `peers` names all nodes of a cluster. `join` only names some that were members once, so these count only if they object.
+        let counts = |seed: &CompactString| self.bootstrap.is_initial_member || foreign.contains(seed);
+        let configured = members.nodes().count() + self.other_seeds(members).filter(counts).count();
+        self.peers.set_foreign(&foreign);
+        let problem = if own * 2 <= configured { GroupProblem::SeparateCluster } else { GroupProblem::ForeignNodes };
+        (!foreign.is_empty()).then(|| problem(foreign.iter().cloned().collect()))
+    }
+}
+
+/// Stops Raft on this node if most voters have other data. Returns a problem if as many contradict this node as support it.
+fn compare_states(
+    running: &RunningRaft,
+    members: &RaftMembership,
+    answers: &[NodeStatus],
+    known: &[GroupProblem],
+) -> Option<GroupProblem> {
+    let other_voters = members.voter_ids().filter(|id| *id != running.identity.id);
+    let answering =
+        other_voters.filter_map(|id| answers.iter().find(|other| other.is_member(running.identity.group, id)));
+    let (differing, agreeing): (Vec<_>, Vec<_>) =
+        answering.partition(|other| other.contradicts || running.shared.contradicts(other.applied));
+    if differing.len() * 2 > members.voter_ids().count() {
+        running.signals.stop(StopReason::Diverged);
+    }
+    let mut differing: Vec<_> = differing.iter().map(|other| other.address.clone()).collect();
+    for problem in known {
+        if let GroupProblem::StatesDiffer(before) = problem {
+            // Silence does not settle a dispute.
+            let is_silent = |address: &&CompactString| {
+                answers.iter().all(|other| other.address != **address)
+                    && members.nodes().any(|(_, member)| member.address == **address)
+            };
+            differing.extend(before.iter().filter(is_silent).cloned());
+        }
+    }
+    (differing.len() > agreeing.len()).then_some(GroupProblem::StatesDiffer(differing))
+}
+
+fn find_missing_quorum(
+    running: &RunningRaft,
+    members: &RaftMembership,
+    answers: &[NodeStatus],
+) -> Option<GroupProblem> {
+    let own = running.identity;
+    let is_missing = |id: &u64| *id != own.id && !answers.iter().any(|other| other.is_member(own.group, *id));
+    let missing: Vec<_> = members.voter_ids().filter(is_missing).filter_map(|id| members.get_node(&id)).collect();
+    if missing.len() * 2 < members.voter_ids().count() {
+        return None;
+    }
+    let emptied = answers
+        .iter()
+        .filter(|other| missing.iter().any(|member| member.address == other.address && member.node != other.disk_id));
+    let emptied: Vec<_> = emptied.map(|other| other.address.clone()).collect();
+    Some(if emptied.is_empty() {
+        GroupProblem::NoQuorum(missing.iter().map(|member| member.address.clone()).collect())
+    } else {
+        GroupProblem::LostDisks(emptied)
+    })
+}

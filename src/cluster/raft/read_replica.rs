@@ -1,0 +1,175 @@
+//! A member whose store has failed goes on as a read replica: it fetches committed entries from the leader, and applies them in
+//! memory. So its clients get current data and pushes. It does not vote and acknowledges nothing, so it needs no disk.
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use compact_str::CompactString;
+use futures_util::{StreamExt, stream::FuturesUnordered};
+use openraft::RaftLogReader;
+use roster_wire::proto::raft::{self as proto, snapshot_piece::Piece};
+use tokio::time::{sleep, timeout};
+use tonic::{Code, Status};
+
+use crate::raft::{
+    GroupProblem,
+    applied::{AppliedState, DecodedEntry, SharedAppliedState},
+    blocking::off_thread,
+    bootstrap::NodeStatus,
+    checkpoint::Checkpoint,
+    codec::{decode_entry, encode_entry},
+    group::{Group, RunningRaft},
+    identity::MemberIdentity,
+    network::MemberClient,
+    store::decode_snapshot,
+};
+
+/// How long the leader holds a request while there are no new entries.
+const LONG_POLL: Duration = Duration::from_millis(500);
+/// Pause before the replica looks for the leader again.
+const PAUSE: Duration = Duration::from_millis(200);
+
+/// The leader that a read replica follows.
+#[derive(Clone)]
+pub(super) struct ReplicaSource {
+    pub(super) identity: MemberIdentity,
+    pub(super) address: CompactString,
+}
+
+impl Group {
+    /// Follows the leader. `why` says how the store has failed. Returns when the group removes this node.
+    pub(super) async fn run_read_replica(&self, why: &str) {
+        let group = self.identity_file().load().ok().flatten().map(|identity| identity.group);
+        loop {
+            if let Some(source) = self.find_source(group).await {
+                *self.replica_source.lock() = Some(source.clone());
+                let Err(status) = self.replicate_from(&source).await else { return self.set_removed() };
+                *self.replica_source.lock() = None;
+                tracing::debug!(leader = %source.address, %status, "cannot fetch entries");
+                // The leader has another release. It goes on with changes that this node cannot get.
+                if matches!(status.code(), Code::Unimplemented | Code::DataLoss) {
+                    self.set_refusal(Some(why));
+                }
+            }
+            sleep(PAUSE).await;
+        }
+    }
+
+    /// The first node that answers as the leader of this `group`. If the id of the group is lost, a leader counts if it takes this
+    /// node for a member.
+    async fn find_source(&self, group: Option<u128>) -> Option<ReplicaSource> {
+        let members = self.runtime.members();
+        let mut addresses: BTreeSet<_> =
+            members.iter().map(|member| &member.peer.told).chain(&self.bootstrap.seeds).collect();
+        addresses.remove(&self.address());
+        let (configured, mut foreign) = (addresses.len() + 1, BTreeSet::new());
+        let mut answers: FuturesUnordered<_> =
+            addresses.into_iter().map(|address| self.ask_leader_of(address)).collect();
+        while let Some(answer) = answers.next().await {
+            let Some((asked, other)) = answer else { continue };
+            if other.has_data && group.zip(other.group()).is_some_and(|(own, theirs)| own != theirs) {
+                foreign.insert(CompactString::from(asked));
+            }
+            let is_linked = members.iter().any(|member| member.peer.told == asked && member.linked);
+            let Some(identity) = other.identity.filter(|theirs| group.map_or(is_linked, |own| own == theirs.group))
+            else {
+                continue;
+            };
+            // The cause of the failure may be an entry of a newer release. Then the server stops this node.
+            self.check_binary(other.version).ok()?;
+            if other.leader == other.address && !other.is_leaderless {
+                return Some(ReplicaSource { identity, address: other.address });
+            }
+        }
+        if foreign.len() * 2 >= configured {
+            self.set_problems(vec![GroupProblem::SeparateCluster(Vec::from_iter(foreign))]);
+        }
+        None
+    }
+
+    /// Returns `address`, and the status of the leader that the node there follows. The leader may not be among the seeds.
+    async fn ask_leader_of<'a>(&self, address: &'a str) -> Option<(&'a str, NodeStatus)> {
+        let other = self.ask(address, None).await.ok()?;
+        let leader = if other.is_leaderless || other.leader.is_empty() {
+            other
+        } else {
+            self.ask(&other.leader, None).await.ok()?
+        };
+        Some((address, leader))
+    }
+
+    /// Returns `Ok` when this node is no member any more.
+    async fn replicate_from(&self, source: &ReplicaSource) -> Result<(), Status> {
+        let mut client = self.clients.connect(&source.address)?;
+        let shared = self.applied().unwrap_or_else(|| Arc::new(SharedAppliedState::new(AppliedState::default())));
+        let mut known_members = None;
+        loop {
+            let request = proto::FetchRequest {
+                target: Some(source.identity.encode()),
+                applied: Some(shared.checkpoint().encode()),
+            };
+            let answer = client.fetch(request).await?.into_inner();
+            if answer.needs_download {
+                self.download(&mut client, source, shared.clone()).await?;
+                *self.applied.lock() = Some(shared.clone());
+            } else {
+                let decode = |entry| DecodedEntry::decode(decode_entry(entry).map_err(unreadable)?).map_err(unreadable);
+                let entries = answer.entries.into_iter().map(decode).collect::<Result<_, _>>()?;
+                shared.apply(entries, |changes| self.runtime.committed(changes));
+            }
+            let applied = shared.current();
+            let members = &applied.meta.last_membership;
+            if known_members != *members.log_id() {
+                known_members = *members.log_id();
+                self.set_cluster_members(&members.nodes().map(|(id, member)| (*id, member.clone())).collect());
+            }
+            if applied.index() >= answer.applied {
+                if members.nodes().all(|(_, member)| member.node != self.disk_id && member.address != self.address()) {
+                    return Ok(());
+                }
+                self.set_problems(Vec::new());
+            }
+        }
+    }
+
+    /// Replaces the applied state by that of the leader.
+    async fn download(
+        &self,
+        client: &mut MemberClient,
+        source: &ReplicaSource,
+        shared: Arc<SharedAppliedState>,
+    ) -> Result<(), Status> {
+        let mut pieces =
+            client.download(proto::DownloadRequest { target: Some(source.identity.encode()) }).await?.into_inner();
+        let mut file = Vec::new();
+        while let Some(Piece::Bytes(bytes)) = pieces.message().await?.and_then(|piece| piece.piece) {
+            file.extend_from_slice(&bytes);
+        }
+        let runtime = self.runtime.clone();
+        off_thread(move || {
+            let (state, meta) =
+                decode_snapshot("the state of the leader", &*file, file.len() as u64).map_err(unreadable)?;
+            shared.replace(AppliedState { state, meta }, |changes| runtime.committed(changes));
+            Ok(())
+        })
+        .await?
+    }
+}
+
+fn unreadable(error: impl std::fmt::Display) -> Status {
+    Status::data_loss(error.to_string())
+}
+
+impl RunningRaft {
+    /// As the leader: the next applied entries for a read replica with this checkpoint.
+    pub(super) async fn entries_after(&self, replica: Checkpoint) -> Result<proto::FetchAnswer, Status> {
+        let next = replica.last.map_or(0, |last| last.index + 1);
+        // Without a new entry, the answer is empty.
+        let _ = timeout(LONG_POLL, self.shared.wait_applied(next)).await;
+        let applied = self.shared.current().index();
+        let entries = self.log.clone().limited_get_log_entries(next, applied + 1).await?;
+        let is_purged = next <= applied && entries.first().is_none_or(|first| first.log_id.index != next);
+        let needs_download = replica.last.is_none() || is_purged || self.shared.contradicts(replica);
+        let entries = if needs_download { Vec::new() } else { entries.iter().map(encode_entry).collect() };
+        Ok(proto::FetchAnswer { entries, applied, needs_download })
+    }
+}

@@ -1,0 +1,142 @@
+//! Restores values of one namespace from a backup into the running cluster.
+//!
+//! Each value becomes an ordinary proposal, so it is validated and pushed, and a config keeps its history. Nothing is deleted.
+
+use futures_util::{StreamExt, stream};
+use roster_cluster::raft::GroupError;
+use roster_engine::import::copy::proposal_for;
+use roster_model::{CommittedValue, HostPort, Override};
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    Ops,
+    configs::batch::{AT_ONCE, BatchError, BatchSender},
+};
+
+/// What a restore does with one value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum RestoreAction {
+    /// The cluster lacks the value.
+    Create,
+    /// The cluster has another value.
+    Replace,
+    /// The cluster has the same value.
+    Keep,
+}
+
+/// The result for one value.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct RestoredValue {
+    /// Its kind and its name, such as `config DEFAULT_GROUP:orders.yaml`.
+    pub name: String,
+    /// What was done, or would be done.
+    pub action: RestoreAction,
+    /// Why the action has failed.
+    pub error: Option<String>,
+}
+
+/// The stage in which a value is restored. Settings need their service, which an instance may create.
+pub fn restore_stage(value: &CommittedValue) -> u8 {
+    match value {
+        CommittedValue::Namespace(_) => 0,
+        CommittedValue::Service { .. } => 1,
+        CommittedValue::Instance { .. } => 2,
+        _ => 3,
+    }
+}
+
+impl Ops {
+    /// Compares values with the cluster, and with `apply` writes those that differ. Fails without a change if one of them is not of
+    /// `namespace`. The sender must be an admin.
+    pub async fn restore_values(
+        &self,
+        sender: &BatchSender,
+        namespace: &str,
+        mut values: Vec<CommittedValue>,
+        apply: bool,
+    ) -> Result<Vec<RestoredValue>, BatchError> {
+        if values.iter().any(|value| value.namespace() != Some(namespace)) {
+            return Err(BatchError::Invalid(format!("not all values are of the namespace {namespace}")));
+        }
+        self.group.catch_up().await?;
+        values.sort_by_key(restore_stage);
+        let mut results = Vec::new();
+        for stage in values
+            .chunk_by(|one, next| restore_stage(one) == restore_stage(next))
+            .map(<[_]>::to_vec)
+            .collect::<Vec<_>>()
+        {
+            let mut restoring =
+                stream::iter(stage).map(|value| self.restore_value(sender, value, apply)).buffered(AT_ONCE);
+            while let Some(result) = restoring.next().await {
+                results.push(result?);
+            }
+        }
+        Ok(results)
+    }
+
+    async fn restore_value(
+        &self,
+        sender: &BatchSender,
+        mut value: CommittedValue,
+        apply: bool,
+    ) -> Result<RestoredValue, GroupError> {
+        let key = value.key();
+        let action = match self.group.state()?.get(&key) {
+            None => RestoreAction::Create,
+            Some(known) if is_same(&known, &value) => RestoreAction::Keep,
+            Some(_) => RestoreAction::Replace,
+        };
+        let mut result = RestoredValue { name: name_of(&value), action, error: None };
+        if !apply || action == RestoreAction::Keep {
+            return Ok(result);
+        }
+        if let CommittedValue::Config(config) = &mut value {
+            config.changed = sender.by.clone();
+        }
+        let exists = match &value {
+            // A service exists without settings too, and its settings may outlast it.
+            CommittedValue::Service { service, .. } => {
+                self.unfiltered()?.find(service).is_some_and(|found| found.view().listed)
+            }
+            _ => action == RestoreAction::Replace,
+        };
+        let proposal = proposal_for(value, exists).expect("each value of a namespace has a proposal");
+        result.error = match sender.principal.propose(&self.group, proposal, &sender.agent).await {
+            // An override for a service without instances is accepted, but not stored.
+            Ok(_) => self.group.state()?.get(&key).is_none().then(|| "its service has no instances".into()),
+            Err(GroupError::Rejected(refusal)) => Some(refusal.to_string()),
+            Err(error) => return Err(error),
+        };
+        Ok(result)
+    }
+}
+
+/// Whether two values differ only in when and by whom they were written.
+fn is_same(one: &CommittedValue, other: &CommittedValue) -> bool {
+    match (one, other) {
+        (CommittedValue::Config(one), CommittedValue::Config(other)) => one.has_same_content(other),
+        (CommittedValue::Override { value: one, .. }, CommittedValue::Override { value: other, .. }) => {
+            *one == Override { at: one.at, ..other.clone() }
+        }
+        _ => one == other,
+    }
+}
+
+fn name_of(value: &CommittedValue) -> String {
+    match value {
+        CommittedValue::Config(config) => {
+            format!("config {}:{} {}", config.key.group, config.key.id, config.audience.gray_name()).trim_end().into()
+        }
+        CommittedValue::Service { service, .. } => format!("service {}", service.grouped()),
+        CommittedValue::Cluster { service, cluster, .. } => format!("cluster {cluster} of {}", service.grouped()),
+        CommittedValue::Override { service, address, .. } => {
+            format!("override {} of {}", address.host_port(), service.grouped())
+        }
+        CommittedValue::Instance { service, instance } => {
+            format!("instance {} of {}", HostPort { host: instance.ip.clone(), port: instance.port }, service.grouped())
+        }
+        other => format!("namespace {}", other.namespace().unwrap_or_default()),
+    }
+}
