@@ -8,7 +8,7 @@ use super::{
     requests::{ANCHOR, Answer, Request},
     run::Run,
 };
-use crate::raft::MemberChange;
+use crate::{peer::HANDSHAKE_TIMEOUT, raft::MemberChange};
 
 /// The longest time without writes after a leader died: its lease ends (1 s), then the election timeout (0.65 to 1 s) passes,
 /// twice if the votes are split.
@@ -154,7 +154,8 @@ impl Run {
         let lacks = self.cluster.seen[node].applied;
         self.cluster.crash(node, true, false);
         let purged = |cluster: &Cluster| cluster.leader().is_some_and(|leader| cluster.seen[leader].purged > lacks);
-        self.cluster.until("the leader's log begins behind it", Duration::from_secs(30), purged);
+        // The callers need most of 30 s for a batch to purge. Then the leader waits for its request to the stopped node to fail.
+        self.cluster.until("the leader's log begins behind it", Duration::from_secs(30) + HANDSHAKE_TIMEOUT, purged);
         let (leader, service) = (self.leader(), self.cluster.chance.below(1_000_000));
         assert_eq!(self.cluster.ask(leader, Request::Make(service)), Some(Answer::Done));
         self.cluster.start(node);
