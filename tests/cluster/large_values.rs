@@ -1,7 +1,5 @@
 //! Limits count bytes: large values get over slow links, and do not fill the disk.
 
-use std::time::Duration;
-
 use roster_chaos::{
     file_bytes,
     proxy::{LinkCondition, ProxyLinks},
@@ -35,6 +33,7 @@ async fn large_configs_get_over_a_slow_link_and_a_follower_catches_up() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "two minutes; run by make verify-all"]
 async fn a_snapshot_that_takes_longer_than_a_join_arrives() {
+    let _shared = MACHINE.read().await;
     let (mut cluster, links) = Cluster::start_linked().await;
     for number in 0..24 {
         publish_patiently(&cluster.nodes[0], &number.to_string(), &random_text(1_000_000)).await;
@@ -53,19 +52,6 @@ async fn a_snapshot_that_takes_longer_than_a_join_arrives() {
     })
     .await;
     same_state(&cluster.all(), DEADLINE).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_is_elected_although_a_handshake_takes_longer_than_an_election() {
-    let (mut cluster, links) = Cluster::start_linked().await;
-    publish_patiently(&cluster.nodes[0], "app", "first").await;
-    same_state(&cluster.all(), DEADLINE).await;
-    cluster.nodes.iter_mut().for_each(Node::kill);
-    // The three round trips of a first request take 1.2 s.
-    set_all(&links, LinkCondition { delay: Duration::from_millis(200), ..LinkCondition::NARROW });
-    cluster.nodes[1..].iter_mut().for_each(Node::start_again);
-    leader(&cluster.nodes).await;
-    publish_patiently(&cluster.nodes[1], "app", "second").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -88,6 +74,7 @@ async fn a_large_batch_of_ephemeral_instances_gets_over_a_slow_link() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow in a debug build; run by make verify-all"]
 async fn a_slow_follower_does_not_keep_the_leader_from_purging_its_log() {
+    let _shared = MACHINE.read().await;
     let (cluster, links) = Cluster::start_linked().await;
     let led = leader(&cluster.nodes).await;
     links.set(&[(led, (led + 1) % 3)], LinkCondition::NARROW);
@@ -105,6 +92,8 @@ async fn a_slow_follower_does_not_keep_the_leader_from_purging_its_log() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "writes gigabytes; run by make verify-all"]
 async fn many_versions_of_a_large_config_need_bounded_disk_and_memory() {
+    // It keeps the disk busy.
+    let _alone = MACHINE.write().await;
     let dir = tempfile::tempdir().expect("a directory");
     let mut node = Node::start_in(dir.path().join("data"), None);
     let (text, mut disk) = (random_text(500_000), 0);

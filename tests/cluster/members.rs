@@ -12,7 +12,8 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::support::{
-    Cluster, DEADLINE, Node, Ports, all_show, call, eventually, group, leader, put_done, same_state, until, voters,
+    Cluster, DEADLINE, Node, Ports, all_show, call_within, eventually, group, leader, put_done, same_state, until,
+    voters,
 };
 
 async fn wait_for_voters(nodes: &[&Node], count: usize) {
@@ -28,7 +29,7 @@ async fn write(address: String, stop: Arc<AtomicBool>) -> u16 {
     while !stop.load(Relaxed) {
         port += 1;
         let target = format!("/nacos/v2/ns/instance?serviceName=ledger&ip=10.0.0.9&port={port}&ephemeral=false");
-        let (status, body) = call(&address, "POST", &target, "").await.expect("answered");
+        let (status, body) = call_within(DEADLINE, &address, "POST", &target, "").await.expect("answered");
         assert_eq!(status, 200, "{port}: {body}");
     }
     port

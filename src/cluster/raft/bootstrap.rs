@@ -139,8 +139,7 @@ impl Group {
 
         let with_data = answers.iter().filter(|other| other.has_data);
         if let Some(member) = with_data.max_by_key(|other| (other.members.len(), !other.is_leaderless)) {
-            // Also without a leader: the group has data, so an empty node must not say that something does not exist.
-            self.recovery.found_leader();
+            self.recovery.found_group();
             // A seed may be a stray node with a group of its own. Only the operator knows which data counts, unless the largest group works.
             let is_rival = |other: &&NodeStatus| {
                 other.has_data

@@ -3,7 +3,13 @@
 //! Promises that a node which finds a leader never says that something does not exist before it has applied all that was
 //! committed when it asked. A node that finds no leader for a while answers with what it has: the majority may be lost for good.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
 use parking_lot::Mutex;
 use roster_engine::node::Input;
@@ -29,11 +35,17 @@ pub(super) struct Recovery {
     availability: watch::Sender<Availability>,
     /// When this node last found a leader.
     leader_found: Mutex<Instant>,
+    /// Whether another node has said that it has data of a group.
+    group_found: AtomicBool,
 }
 
 impl Default for Recovery {
     fn default() -> Self {
-        Self { availability: watch::Sender::default(), leader_found: Mutex::new(Instant::now()) }
+        Self {
+            availability: watch::Sender::default(),
+            leader_found: Mutex::new(Instant::now()),
+            group_found: AtomicBool::new(false),
+        }
     }
 }
 
@@ -57,8 +69,13 @@ impl Recovery {
         let _ = self.availability.subscribe().wait_for(condition).await;
     }
 
+    /// To be called when another node has data of a group.
+    pub(super) fn found_group(&self) {
+        self.group_found.store(true, Relaxed);
+    }
+
     /// To be called whenever this node finds a leader that it can catch up from.
-    pub(super) fn found_leader(&self) {
+    fn found_leader(&self) {
         *self.leader_found.lock() = Instant::now();
     }
 }
@@ -115,7 +132,7 @@ impl Group {
             if let Ok(read) = self.read_index().await {
                 committed.get_or_insert(read);
                 self.recovery.found_leader();
-            } else if self.is_receiving_first_data() || quarantine::is_rejoining(&self.bootstrap.dir) {
+            } else if self.is_receiving_first_data() || self.is_joining() {
                 self.recovery.found_leader();
             }
             let caught_up = async {
@@ -146,6 +163,12 @@ impl Group {
             }
             self.set_recovering(has_leader);
         }
+    }
+
+    /// Whether a group exists in which this node has no vote yet. With or without a leader, it must not answer for that group.
+    fn is_joining(&self) -> bool {
+        let has_group = self.recovery.group_found.load(Relaxed) || quarantine::is_rejoining(&self.bootstrap.dir);
+        has_group && !self.running().is_ok_and(|running| running.is_voter())
     }
 
     /// Whether a leader sends log entries or a snapshot to this node, which does not know the members yet.
