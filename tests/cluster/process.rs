@@ -432,7 +432,7 @@ fn chaos_refuses_a_requested_fault_that_it_cannot_inject() {
     // `LD_PRELOAD` cannot name a path with a space.
     let report = data.path().join("a b");
     let error = error_of(roster().args(["chaos", "--faults", "pause,full-disk", "--report"]).arg(&report));
-    assert!(error.starts_with("cannot inject full-disk on this machine"), "{error}");
+    assert!(error.starts_with("cannot inject full-disk here"), "{error}");
     assert!(!report.join("nodes").exists());
 }
 
