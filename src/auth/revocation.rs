@@ -15,7 +15,7 @@ use roster_engine::{
     acl::{AccessRules, OperationId, Protected, Session},
     node::Input,
 };
-use roster_model::{ClientId, CloseReason, ServiceKey, Tick, limits};
+use roster_model::{ClientId, CloseReason, Sdk, ServiceKey, Tick, limits};
 use roster_runtime::connection::{Connection, ConnectionLogin, Connections};
 
 use crate::{AuthMode, Authorizer, Principal};
@@ -77,8 +77,23 @@ impl Authorizer {
         };
         if let Some(Session { user, .. }) = login.sessions.iter().find(is_affected) {
             tracing::info!(connection = %connection.id(), %user, "disconnected a client whose login or permissions changed");
-            connections.close(connection, CloseReason::PermissionsChanged);
+            let keeps_instances =
+                login.sessions.iter().all(|session| self.may_still_publish(&rules, connection, session));
+            connections.close(
+                connection,
+                if keeps_instances { CloseReason::Reauthorization } else { CloseReason::PermissionsChanged },
+            );
         }
+    }
+
+    /// Whether a login may register all that the connection publishes.
+    fn may_still_publish(&self, rules: &AccessRules, connection: &Connection, session: &Session) -> bool {
+        let Ok(Some((client, _))) = self.runtime.reader().client(self.runtime.clock().now(), connection.id()) else {
+            return false;
+        };
+        let mut targets = client.publishes.iter().map(|(service, _)| service.target());
+        rules.is_valid(session)
+            && targets.all(|target| rules.allows(&session.user, OperationId::RegisterInstance, &target))
     }
 
     fn review_udp(&self, rules: &AccessRules, now: Tick) {
@@ -102,8 +117,7 @@ impl Authorizer {
         if login.listens {
             return true;
         }
-        let agent = connection.agent();
-        let repeats = !["Nacos-Go-Client", "Nacos-Rust-Client"].iter().any(|sdk| agent.starts_with(sdk));
+        let repeats = !matches!(Sdk::of(&connection.agent()), Sdk::Go | Sdk::Rust);
         if !repeats && login.refused.iter().any(|(operation, target)| rules.allows(user, *operation, target)) {
             return true;
         }

@@ -37,6 +37,12 @@ pub(crate) enum FaultKind {
     Terminate,
     /// Pause a node with SIGSTOP for some seconds.
     Pause,
+    /// Pause a node for so long that the Java SDK leaves it.
+    Freeze,
+    /// Reset all connections of a proxy between clients and nodes.
+    ProxyReset,
+    /// Ask all clients to move to another node.
+    MoveClients,
     /// Kill a node, and start it again much later.
     SlowRestart,
     /// Kill a node, remove its data, and start it again. It must come back as a new member.
@@ -104,6 +110,9 @@ impl FaultKind {
             | Self::Terminate
             | Self::Upgrade
             | Self::Rollback
+            | Self::Freeze
+            | Self::ProxyReset
+            | Self::MoveClients
             | Self::Pause
             | Self::SlowRestart
             | Self::EmptiedDisk
@@ -135,12 +144,20 @@ impl FaultKind {
 
     /// False if the fault hits all nodes.
     pub(crate) fn has_node(self) -> bool {
-        !matches!(self, Self::KillAll | Self::Delay | Self::Loss | Self::BandwidthLimit)
+        !matches!(
+            self,
+            Self::KillAll | Self::ProxyReset | Self::MoveClients | Self::Delay | Self::Loss | Self::BandwidthLimit
+        )
     }
 
     /// Whether the fault makes a disk lose or change what it has acknowledged.
     pub(crate) fn changes_files(self) -> bool {
         matches!(self, Self::DamagedFile | Self::RolledBackDisk)
+    }
+
+    /// Whether the fault shows that leases cover the time that the Java SDK needs to register again.
+    pub(crate) fn tests_leases(self) -> bool {
+        matches!(self, Self::Freeze | Self::ProxyReset | Self::MoveClients)
     }
 
     /// Whether the fault needs the binary of another release.

@@ -23,6 +23,7 @@ mod incident;
 mod inject;
 mod journal;
 pub mod linearizability;
+mod load_balancer;
 mod nodes;
 mod persistent;
 mod platform;
@@ -168,7 +169,10 @@ async fn break_cluster(
 ) -> Result<ChaosReport> {
     let nodes = Arc::new(ChaosCluster::start(args.nodes.into(), platform).await?);
     let journal = Arc::new(RunJournal::begin(ProgressDisplay::new(args.planned())));
-    let mut load = ChaosWorkload::begin(&nodes, &journal, args.seed).await?;
+    // Earlier releases lose the instances of slow clients. They get those only with the faults that show it.
+    let has_slow_clients = args.previous.is_none() || kinds.iter().any(|kind| kind.tests_leases());
+    let behavior = if has_slow_clients { sdk::ReconnectBehavior::Java } else { sdk::ReconnectBehavior::Eager };
+    let mut load = ChaosWorkload::begin(&nodes, &journal, args.seed, behavior).await?;
     let end = CancellationToken::new();
     let sampler = Sampler {
         nodes: nodes.clone(),
@@ -239,6 +243,7 @@ async fn inject_all(
         nodes: nodes.clone(),
         journal: journal.clone(),
         servers: load.servers.clone(),
+        load_balancer: load.load_balancer.clone(),
         chance: SeededRng::new(args.seed, 2_000 + number as u64),
     };
     for (number, group) in FaultGroup::ALL.into_iter().enumerate() {

@@ -69,8 +69,12 @@ impl Platform {
         };
         require(self.library.as_ref().err(), FaultKind::needs_shim)?;
         require(self.proxy.as_ref().err(), |kind| kind.group() == FaultGroup::Network)?;
-        let too_old = self.previous.as_ref().map(|_| anyhow!("the release of --previous may not notice these faults"));
+        let too_old =
+            self.previous.as_ref().map(|_| anyhow!("the release of --previous may not withstand these faults"));
         require(too_old.as_ref(), FaultKind::changes_files)?;
+        if is_default {
+            require(too_old.as_ref(), FaultKind::tests_leases)?;
+        }
         if !self.measures_processes {
             skipped.push("the check of memory and open files: it needs /proc".to_owned());
         }
@@ -113,7 +117,7 @@ mod tests {
         for kind in FaultKind::value_variants() {
             let is_named = skipped.iter().any(|line| line.split([',', ':', ' ']).any(|word| word == name(kind)));
             assert_ne!(kinds.contains(kind), is_named, "{kind:?}");
-            assert_eq!(platform.select(vec![*kind]).is_err(), is_named, "{kind:?}");
+            assert_eq!(platform.select(vec![*kind]).is_err(), is_named && !kind.tests_leases(), "{kind:?}");
         }
     }
 }

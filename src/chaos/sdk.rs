@@ -10,13 +10,27 @@ use tokio_util::sync::CancellationToken;
 
 use super::push_checker::{CheckedSubscriber, ConnectionChecker};
 use crate::{
-    client::{CallCounters, CallError, ClientInstance, NacosClient, ServerEndpoint, ignore_pushes},
+    client::{AGENT, CallCounters, CallError, ClientInstance, NacosClient, ServerEndpoint, ignore_pushes},
     random::SeededRng,
 };
 
 /// Pauses between attempts to connect. They double from the first to the longest.
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const LONGEST_PAUSE: Duration = Duration::from_secs(3);
+
+/// How long the Java SDK 2.5.1 stays at a silent node, as `tests/clients/faults` measures it.
+pub(crate) const JAVA_PATIENCE: Duration = Duration::from_secs(16);
+/// It looks for lost registrations at this interval.
+const JAVA_REDO: Duration = Duration::from_secs(3);
+
+/// How a client recovers from the loss of its connection.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ReconnectBehavior {
+    /// It registers again as soon as it is connected. That finds races between the old and the new node.
+    Eager,
+    /// It is as slow as the Java SDK, and has its name. That finds leases that are missing or too short.
+    Java,
+}
 
 /// The instances and subscriptions of a client.
 #[derive(Default)]
@@ -34,6 +48,7 @@ pub(crate) struct ReconnectingClient {
     client: Option<(NacosClient, Option<ConnectionChecker>)>,
     pub holds: SdkState,
     pub connects: u64,
+    pub behavior: ReconnectBehavior,
 }
 
 impl ReconnectingClient {
@@ -52,6 +67,7 @@ impl ReconnectingClient {
             client: None,
             holds: SdkState::default(),
             connects: 0,
+            behavior: ReconnectBehavior::Eager,
         }
     }
 
@@ -85,7 +101,14 @@ impl ReconnectingClient {
         let node = self.next % self.servers.len();
         let connection = self.watch.as_ref().map(|watch| watch.open(node));
         let on_push = connection.as_ref().map_or_else(ignore_pushes, ConnectionChecker::on_push);
-        let client = NacosClient::connect(&self.servers[node], self.tally.clone(), on_push).await?;
+        let agent = match self.behavior {
+            ReconnectBehavior::Eager => AGENT,
+            ReconnectBehavior::Java => "Nacos-Java-Client:v2.5.1",
+        };
+        let client = NacosClient::connect_as(agent, &self.servers[node], self.tally.clone(), on_push).await?;
+        if self.behavior == ReconnectBehavior::Java && self.connects > 0 {
+            sleep(JAVA_REDO.mul_f64(self.chance.below(100) as f64 / 100.0)).await;
+        }
         for (service, instances) in &self.holds.published {
             client.publish(service, instances).await?;
         }

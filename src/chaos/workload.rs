@@ -20,7 +20,9 @@ use super::{
 };
 use crate::{
     client::{ClientInstance, ListedInstance, ServerEndpoint, message::ListedMetadata},
+    load_balancer::LoadBalancer,
     random::SeededRng,
+    sdk::{JAVA_PATIENCE, ReconnectBehavior},
 };
 
 /// Number of clients that keep their instances, and of the services that each has an instance in.
@@ -49,6 +51,8 @@ pub(crate) struct ChaosWorkload {
     pub watches: Vec<Arc<CheckedSubscriber>>,
     pub callers: Arc<PersistentWorkload>,
     pub servers: Arc<Vec<ServerEndpoint>>,
+    /// The clients that behave like the Java SDK connect through it.
+    pub load_balancer: Arc<LoadBalancer>,
     clients: JoinSet<ReconnectingClient>,
     beating: JoinSet<()>,
     calling: JoinSet<()>,
@@ -58,8 +62,13 @@ pub(crate) struct ChaosWorkload {
 }
 
 impl ChaosWorkload {
-    /// Starts all clients, and waits until those that keep their instances have registered.
-    pub(crate) async fn begin(nodes: &ChaosCluster, journal: &Arc<RunJournal>, seed: u64) -> Result<Self> {
+    /// Starts all clients, and waits until those that keep their instances have registered. Half of these have this `behavior`.
+    pub(crate) async fn begin(
+        nodes: &ChaosCluster,
+        journal: &Arc<RunJournal>,
+        seed: u64,
+        behavior: ReconnectBehavior,
+    ) -> Result<Self> {
         let shared =
             Arc::new(SharedChecks { journal: journal.clone(), steady: Mutex::default(), slowest: Mutex::default() });
         let address = |main: &String| -> Result<ServerEndpoint> {
@@ -81,11 +90,14 @@ impl ChaosWorkload {
             answered: 0.into(),
             failed: 0.into(),
         });
+        let patient = servers.iter().map(|node| ServerEndpoint { timeout: JAVA_PATIENCE, ..node.clone() });
+        let load_balancer = Arc::new(LoadBalancer::start(patient).await?);
         let mut load = Self {
             shared,
             watches: Vec::new(),
             callers,
             servers,
+            load_balancer,
             clients: JoinSet::new(),
             beating: JoinSet::new(),
             calling: JoinSet::new(),
@@ -93,7 +105,7 @@ impl ChaosWorkload {
             quiet: CancellationToken::new(),
             end: CancellationToken::new(),
         };
-        load.spawn(nodes, mains, seed);
+        load.spawn(nodes, mains, seed, behavior);
         let all = STEADY * 2 + BEATING;
         let there = async {
             while load.shared.steady.lock().acknowledged.len() < all {
@@ -106,10 +118,14 @@ impl ChaosWorkload {
         Ok(load)
     }
 
-    fn spawn(&mut self, nodes: &ChaosCluster, mains: Vec<String>, seed: u64) {
+    fn spawn(&mut self, nodes: &ChaosCluster, mains: Vec<String>, seed: u64, behavior: ReconnectBehavior) {
         let mains = Arc::new(mains);
         for number in 0..STEADY {
-            let sdk = ReconnectingClient::new(self.servers.clone(), number, seed, None);
+            let behavior = if number % 2 == 1 { behavior } else { ReconnectBehavior::Eager };
+            let servers =
+                if behavior == ReconnectBehavior::Java { &self.load_balancer.endpoints } else { &self.servers };
+            let mut sdk = ReconnectingClient::new(servers.clone(), number, seed, None);
+            sdk.behavior = behavior;
             self.clients.spawn(steady(sdk, number, self.shared.clone(), self.quiet.clone()).boxed());
         }
         for number in 0..CHURNING {

@@ -2,12 +2,13 @@
 
 use std::{path::PathBuf, process::ExitCode, time::Duration};
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use clap::{Args, Subcommand};
 use compact_str::ToCompactString;
 use reqwest::Method;
 use roster_cluster::raft;
 use roster_model::HostPort;
+use roster_ops::connections::RebalanceReport;
 use roster_process::terminal::print;
 use serde_json::{Value, json};
 use tokio::signal::unix::{SignalKind, signal};
@@ -48,6 +49,11 @@ pub(super) enum ClusterCommand {
     TransferLeader {
         /// Main address of the new leader [default: any other node]
         address: Option<HostPort>,
+        #[command(flatten)]
+        target: ApiArgs,
+    },
+    /// Move clients until all nodes have about as many connections. Their instances stay in the lists. Takes up to a minute.
+    Rebalance {
         #[command(flatten)]
         target: ApiArgs,
     },
@@ -126,6 +132,7 @@ pub(super) async fn run(command: ClusterCommand) -> anyhow::Result<ExitCode> {
             let id = change(&target, Method::POST, "/cluster/leader", &[], Some(&body)).await?;
             print(format_args!("member {id} is the leader"))?;
         }
+        ClusterCommand::Rebalance { target } => rebalance(&target).await?,
         ClusterCommand::Snapshot { target } => {
             target.post("/cluster/snapshot", &json!({})).await?;
             print(format_args!("the node writes a snapshot"))?;
@@ -155,6 +162,22 @@ pub(super) async fn run(command: ClusterCommand) -> anyhow::Result<ExitCode> {
         }
     }
     Ok(ExitCode::SUCCESS)
+}
+
+async fn rebalance(target: &ApiArgs) -> anyhow::Result<()> {
+    let answer = target.call(OPERATION, Method::POST, "/cluster/rebalance", &[], Some(&json!({}))).await?;
+    let RebalanceReport { balanced, before, after } = serde_json::from_value(answer.clone())?;
+    let mut nodes = table(&["NODE", "CONNECTIONS BEFORE", "NOW"]);
+    for (node, now) in after {
+        nodes.add_row([node.to_string(), before.get(&node).unwrap_or(&0).to_string(), now.to_string()]);
+    }
+    target.report(&answer, &nodes.to_string())?;
+    ensure!(
+        balanced,
+        "the nodes are not balanced yet. If the numbers have improved, run this again. Clients do not move if they know only one \
+         node, or use the SDK for Python or Rust"
+    );
+    Ok(())
 }
 
 /// Changes the members of the cluster. Returns the Raft id of the member that the node names in its response.

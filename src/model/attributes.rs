@@ -16,6 +16,43 @@ pub struct Attributes {
     pub host: CompactString,
 }
 
+/// A family of gRPC SDKs. They differ in their limits, and in how they recover from errors.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::EnumString, strum::VariantNames)]
+#[strum(serialize_all = "lowercase")]
+pub enum Sdk {
+    /// `com.alibaba.nacos:nacos-client`.
+    Java,
+    /// `nacos-sdk-go`.
+    Go,
+    /// `nacos-sdk-python`.
+    Python,
+    /// The crate `nacos-sdk`.
+    Rust,
+    /// `nacos-sdk-csharp`.
+    CSharp,
+    /// Any other client.
+    Other,
+}
+
+impl Sdk {
+    /// The SDK that names itself like this, for example `Nacos-Java-Client:v2.5.1`.
+    pub fn of(agent: &str) -> Self {
+        match agent.strip_prefix("Nacos-").and_then(|rest| rest.split_once("-Client")) {
+            Some(("Java", _)) => Self::Java,
+            Some(("Go", _)) => Self::Go,
+            Some(("Python", _)) => Self::Python,
+            Some(("Rust", _)) => Self::Rust,
+            Some(("CSharp", _)) => Self::CSharp,
+            _ => Self::Other,
+        }
+    }
+
+    /// Whether it may connect to another node after a `ConnectResetRequest`. Python 3.2.0 and Rust 0.8.3 ignore that.
+    pub fn obeys_resets(self) -> bool {
+        !matches!(self, Self::Python | Self::Rust)
+    }
+}
+
 fn cut(text: &str) -> CompactString {
     text[..text.floor_char_boundary(limits::CLIENT_WORDS)].into()
 }
@@ -31,9 +68,14 @@ impl Attributes {
         Self { host: cut(host), ..self }
     }
 
+    /// The family of its SDK.
+    pub fn sdk(&self) -> Sdk {
+        Sdk::of(&self.agent)
+    }
+
     /// Largest gRPC message that the client accepts, in bytes. After a larger one SDKs reconnect again and again.
     pub fn message_limit(&self) -> usize {
-        let reads_more = ["Nacos-Java-Client", "Nacos-Go-Client"].iter().any(|sdk| self.agent.starts_with(sdk));
+        let reads_more = matches!(self.sdk(), Sdk::Java | Sdk::Go);
         if reads_more { limits::LARGE_CLIENT_MESSAGE_BYTES } else { limits::CLIENT_MESSAGE_BYTES }
     }
 }

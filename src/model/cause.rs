@@ -28,6 +28,16 @@ pub enum CloseReason {
     PermissionsChanged,
     /// This node stops.
     ShuttingDown,
+    /// Like `TransportBroke`, but the client is behind a proxy. Either of them may have died.
+    ProxiedTransportBroke,
+    /// The connections of several providers broke together behind one proxy.
+    ProxyOutage,
+    /// The client left after this node had asked it to connect to another one.
+    Moved,
+    /// The client left after its health checks had not arrived for a while.
+    Stalled,
+    /// The permissions of the user changed, but the client may still publish all its instances.
+    Reauthorization,
 }
 
 impl CloseReason {
@@ -43,6 +53,31 @@ impl CloseReason {
             CloseReason::Refused => "refused",
             CloseReason::PermissionsChanged => "permissions_changed",
             CloseReason::ShuttingDown => "shutting_down",
+            CloseReason::ProxiedTransportBroke => "proxied_transport_broke",
+            CloseReason::ProxyOutage => "proxy_outage",
+            CloseReason::Moved => "moved",
+            CloseReason::Stalled => "stalled",
+            CloseReason::Reauthorization => "reauthorization",
+        }
+    }
+
+    /// Whether the client is probably alive and will register again. Its instances then get a lease.
+    pub fn expects_reconnect(self) -> bool {
+        match self {
+            Self::Silent
+            | Self::TooSlow
+            | Self::ShuttingDown
+            | Self::ProxyOutage
+            | Self::Moved
+            | Self::Stalled
+            | Self::Reauthorization => true,
+            Self::TransportBroke
+            | Self::ProxiedTransportBroke
+            | Self::TransportEnded
+            | Self::StreamEnded
+            | Self::NeverSetUp
+            | Self::Refused
+            | Self::PermissionsChanged => false,
         }
     }
 }
@@ -86,6 +121,8 @@ pub enum Cause {
     Loaded,
     /// The origin of an imported instance said so, or has ended.
     Origin(Box<CompactString>),
+    /// The connection of the client ended for this reason, and the lease that followed is over.
+    ReconnectLeaseOver(CloseReason),
 }
 
 impl Cause {
@@ -100,12 +137,18 @@ impl Cause {
             Cause::Client | Cause::Request(_) | Cause::Closed(_) | Cause::Heard | Cause::Silence(_) => false,
             Cause::Instead | Cause::Origin(_) => false,
             Cause::LeaseOver(_)
+            | Cause::ReconnectLeaseOver(_)
             | Cause::Replaced
             | Cause::Unknown
             | Cause::Committed(_)
             | Cause::Told(..)
             | Cause::Loaded => true,
         }
+    }
+
+    /// Whether a lease has run out.
+    pub fn is_lease_over(&self) -> bool {
+        matches!(self, Cause::LeaseOver(_) | Cause::ReconnectLeaseOver(_))
     }
 
     /// Who asked for it over HTTP, if that is known.
@@ -121,7 +164,7 @@ impl Cause {
         match self {
             Cause::Client => "client",
             Cause::Request(_) => "request",
-            Cause::Closed(reason) => reason.name(),
+            Cause::Closed(reason) | Cause::ReconnectLeaseOver(reason) => reason.name(),
             Cause::Heard => "heartbeat",
             Cause::Silence(_) => "no_heartbeat",
             Cause::LeaseOver(_) => "node_down",

@@ -6,19 +6,23 @@ use std::{
 };
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use xxhash_rust::xxh3::xxh3_64;
 
-use crate::{Address, Origin};
+use crate::{Address, NodeId, Origin};
 
-/// `<millis>_<ip>_<port>` for a gRPC connection, `<ip>:<port>#true` for a client over HTTP (Nacos `IpPortBasedClient`), and
+/// `<millis>-<node><serial>_<ip>_<port>` for a gRPC connection,
+/// `<ip>:<port>#true` for a client over HTTP (Nacos `IpPortBasedClient`), and
 /// `<ip>:<port>#false` for the publisher of a persistent instance. Consoles parse these forms. An imported instance has the publisher
 /// `import/<origin>/<cluster>#<ip>:<port>`.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClientId(arcstr::ArcStr);
 
 impl ClientId {
-    /// The client of a connection that was accepted at `accepted`, in milliseconds since 1970.
-    pub fn connection(accepted: u64, peer: SocketAddr) -> Self {
-        Self(format!("{accepted}_{}_{}", peer.ip(), peer.port()).into())
+    /// The client of a connection that was accepted at `accepted`, in milliseconds since 1970. `serial` counts the connections of
+    /// the node. Time and address alone are not unique: a proxy may use one source port for several destinations.
+    pub fn connection(node: NodeId, serial: u32, accepted: u64, peer: SocketAddr) -> Self {
+        let node = xxh3_64(&node.0.to_le_bytes()) as u32;
+        Self(format!("{accepted}-{node:08x}{serial:x}_{}_{}", peer.ip(), peer.port()).into())
     }
 
     /// The client of an ephemeral instance, or of a subscriber, that is known by its address.
@@ -133,7 +137,10 @@ mod tests {
 
     #[test]
     fn no_datagram_reaches_a_connection_or_a_host_name() {
-        let connection = ClientId::connection(7, ([10, 0, 0, 1], 80).into());
+        let connection = ClientId::connection(NodeId(1), 0, 7, ([10, 0, 0, 1], 80).into());
+        for (node, serial) in [(NodeId(2), 0), (NodeId(1), 1)] {
+            assert_ne!(connection, ClientId::connection(node, serial, 7, ([10, 0, 0, 1], 80).into()));
+        }
         assert_eq!(connection.udp_address(), None);
         assert_eq!(ClientId::address("host.example", 80).udp_address(), None);
     }

@@ -68,6 +68,8 @@ pub enum EventKind {
     Lost(u64),
     /// The callers of the service get the instances of this site from now on. None: those of their own site.
     Failover(Option<CompactString>),
+    /// An instance stays in the lists for up to `lease` milliseconds, although its client is not heard. `cause` is why it will end then.
+    Held { client: ClientId, lease: Millis, cause: Cause },
 }
 
 impl EventKind {
@@ -79,6 +81,7 @@ impl EventKind {
             EventKind::Health { healthy: true, .. } | EventKind::Checked { healthy: true, .. } => "healthy",
             EventKind::Health { .. } | EventKind::Checked { .. } => "unhealthy",
             EventKind::Ended { .. } => "ended",
+            EventKind::Held { .. } => "held",
             EventKind::Set { value: Some(_), .. } => "set",
             EventKind::Set { value: None, .. } => "reset",
             EventKind::Inherited(_) => "inherited",
@@ -104,6 +107,7 @@ impl EventKind {
             EventKind::Registered { cause, .. }
             | EventKind::Changed { cause, .. }
             | EventKind::Health { cause, .. }
+            | EventKind::Held { cause, .. }
             | EventKind::Ended { cause, .. } => Some(cause),
             _ => None,
         }

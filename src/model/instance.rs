@@ -144,6 +144,11 @@ impl Instance {
         }
     }
 
+    /// Whether its metadata says how long it may be silent.
+    pub fn has_own_timeouts(&self) -> bool {
+        [HEART_BEAT_TIMEOUT, IP_DELETE_TIMEOUT].iter().any(|key| self.metadata.number(key).is_some())
+    }
+
     /// How often the instance says that it beats, if it does.
     pub fn own_beat_interval(&self) -> Option<Millis> {
         self.metadata.number(HEART_BEAT_INTERVAL)

@@ -46,7 +46,7 @@ pub use acl::{
     ADMIN_ROLE, AccessError, AccessOperation, Action, ActionError, FIRST_ADMIN, Permission, Resource, ResourceError,
     ResourceKind, RoleMember, TokenId, TokenKeys, User, check_account_name, matches_pattern,
 };
-pub use attributes::Attributes;
+pub use attributes::{Attributes, Sdk};
 pub use cause::{Cause, CloseReason, Requester};
 pub use client_id::ClientId;
 pub use cluster_filter::ClusterFilter;

@@ -208,8 +208,8 @@ pub const HEALTH_STATUSES: usize = 512;
 pub const FOLLOWED_MILLIS: u64 = 50 * 3_600_000;
 /// How far the stored ceiling is ahead of the hybrid clock, which jumps there with a restart.
 pub const CEILING_AHEAD_MILLIS: u64 = 10_000;
-/// By how much the time since the last write to disk may be overestimated. The disk is written every 5 s.
-pub const JOURNAL_SLACK_MILLIS: u64 = CEILING_AHEAD_MILLIS + 5_000;
+/// Pause between two writes of the journal. A node may have run for this long after its last one.
+pub const JOURNAL_PERIOD_MILLIS: u64 = 5_000;
 /// How long a node that starts with publications on its disk waits for members that it cannot reach: they may be starting too.
 pub const TOGETHER_MILLIS: u64 = 1_000;
 /// Members that one message may name: far more than any cluster has.

@@ -54,10 +54,10 @@ impl Incarnation {
     /// Marks [`Incarnation::detached`] in `since`. No clock gets that far.
     const DETACHED: u64 = 1 << 63;
 
-    /// The owner of what a node has given up after a pause that began at `paused`, because the client may have moved. No life is
+    /// The owner of what a node has given up, because the client may have moved to another node after `since`. No life is
     /// this one, so it is never alive.
-    pub fn detached(node: NodeId, paused: SteadyTime) -> Self {
-        Self { node, since: Self::DETACHED | paused.0 }
+    pub fn detached(node: NodeId, since: SteadyTime) -> Self {
+        Self { node, since: Self::DETACHED | since.0 }
     }
 
     /// Whether this is [`Incarnation::detached`].
@@ -65,8 +65,8 @@ impl Incarnation {
         self.since & Self::DETACHED != 0
     }
 
-    /// When the pause began, if this is [`Incarnation::detached`].
-    pub fn paused_at(self) -> Option<SteadyTime> {
+    /// From when the client may have been at another node, if this is [`Incarnation::detached`].
+    pub fn detached_since(self) -> Option<SteadyTime> {
         self.is_detached().then_some(SteadyTime(self.since & !Self::DETACHED))
     }
 }

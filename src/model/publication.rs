@@ -68,7 +68,7 @@ pub struct PublicationState {
     pub attributes: Attributes,
     /// None if the client does not publish for the service any more.
     pub publication: Option<Publication>,
-    /// Why it does not, if the sender knows that.
+    /// Why it does not, if the sender knows that. With a publication: why it will end with its lease, unless its node was lost.
     pub ended: Option<Cause>,
     /// The client whose publication took over the addresses of this removed one. A message has its state before this one.
     pub successor: Option<ClientId>,

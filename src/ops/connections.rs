@@ -1,53 +1,243 @@
-//! Counts the connected clients of all nodes, and balances them.
+//! Counts the connected clients of all nodes, and rebalances them (decision 61).
+//!
+//! A node can only ask a client to reconnect. Where the client goes depends on its SDK, its list of servers and any proxy. So
+//! rebalancing works in rounds, and stops when they do not help.
 
-use compact_str::CompactString;
-use roster_runtime::metrics::MachineUsage;
-use roster_wire::proto::operator::{ConnectionsAnswer, ConnectionsRequest};
-
-use crate::{
-    Ops,
-    scatter_gather::{NodeResponses, OtherNodes},
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
 };
 
+use compact_str::CompactString;
+use roster_model::limits::OPERATION_TIMEOUT;
+use roster_runtime::metrics::MachineUsage;
+use roster_wire::{
+    peer::{MemberState, Phase},
+    proto::operator::{ConnectionsAnswer, ConnectionsRequest},
+};
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep};
+
+use crate::{Ops, scatter_gather::NodeResponses};
+
+/// Rebalancing stops after so many rounds in a row that did not help.
+const FUTILE_ROUNDS: u32 = 3;
+/// The pause between the rounds of `roster cluster rebalance`. Java registers again within 4 s.
+const ROUND: Duration = Duration::from_secs(5);
+
+/// How eagerly clients are moved.
+#[derive(Clone, Copy)]
+struct RebalancePolicy {
+    /// How far a node may be above the average: as a share of it, and in connections at least.
+    tolerance: (f64, f64),
+    /// The share of its connections that the fullest node moves in one round.
+    step: f64,
+}
+
+impl RebalancePolicy {
+    const AUTOMATIC: Self = Self { tolerance: (0.1, 1.0), step: 0.1 };
+    const MANUAL: Self = Self { tolerance: (0.05, 0.0), step: 0.25 };
+
+    /// The most connections that a node keeps in the next round. None if the nodes are balanced.
+    fn keep(self, counts: &[u64]) -> Option<u64> {
+        let (average, (share, least)) = (average(counts), self.tolerance);
+        let limit = (average + (average * share).max(least)).ceil() as u64;
+        let most = *counts.iter().max()?;
+        (most > limit).then(|| limit.max((most as f64 * (1.0 - self.step)) as u64))
+    }
+}
+
+fn average(counts: &[u64]) -> f64 {
+    counts.iter().sum::<u64>() as f64 / counts.len() as f64
+}
+
+/// Whether the rounds so far have helped.
+#[derive(Default)]
+struct RebalanceProgress {
+    /// The smallest sum of squared distances from the average so far.
+    best: Option<f64>,
+    futile_rounds: u32,
+}
+
+impl RebalanceProgress {
+    /// Takes the counts before a round, and returns whether it is worth trying. Once it is not, that stays so.
+    fn is_promising(&mut self, counts: &[u64]) -> bool {
+        let average = average(counts);
+        let imbalance: f64 = counts.iter().map(|count| (*count as f64 - average).powi(2)).sum();
+        if self.futile_rounds < FUTILE_ROUNDS && self.best.is_none_or(|best| imbalance < best) {
+            *self = Self { best: Some(imbalance), futile_rounds: 0 };
+        } else {
+            self.futile_rounds = self.futile_rounds.saturating_add(1);
+        }
+        self.futile_rounds < FUTILE_ROUNDS
+    }
+}
+
+/// Clients are not moved now, because they might reach a node that cannot serve them.
+#[derive(Debug, thiserror::Error)]
+#[error("{0} does not answer, is not ready, or runs an older release; try again when `roster doctor` finds no problem")]
+pub struct RebalanceError(CompactString);
+
+/// The result of [`Ops::rebalance`].
+#[derive(Debug, Serialize, Deserialize)]
+pub struct RebalanceReport {
+    /// Whether no node has more than 5 % above the average now.
+    pub balanced: bool,
+    /// The gRPC connections by the main address of their node, before the first round.
+    pub before: BTreeMap<CompactString, u64>,
+    /// The same after the last round.
+    pub after: BTreeMap<CompactString, u64>,
+}
+
 impl Ops {
-    /// The number of clients that are connected to this node, and the load of its machine.
-    pub(super) fn local_connections(&self) -> ConnectionsAnswer {
+    /// Moves clients away from this node if the request says so. Returns its number of connections, and the load of its machine.
+    pub(super) fn local_connections(&self, request: &ConnectionsRequest) -> ConnectionsAnswer {
+        if let Some(keep) = request.keep {
+            let targets: Vec<_> = request.targets.iter().filter_map(|address| address.rsplit_once(':')).collect();
+            self.connections.reset_surplus(usize::try_from(keep).unwrap_or(usize::MAX), &targets);
+        }
         let MachineUsage { cpu, load, .. } = self.metrics.usage();
-        ConnectionsAnswer { count: self.connections.len() as u64, cpu, load }
+        let can_rebalance = self.cluster().phase == Phase::Serving && self.group.is_recovered();
+        ConnectionsAnswer { count: self.connections.len() as u64, cpu, load, can_rebalance }
     }
 
-    /// The same of all nodes that respond, sorted by address.
-    pub async fn connection_counts(&self) -> Vec<(CompactString, ConnectionsAnswer)> {
-        let own = (self.cluster().address.clone(), self.local_connections());
-        let mut nodes = remote_connections(&self.other_nodes(), None).await;
+    /// The connections and the load of all nodes that respond, sorted by address.
+    pub async fn connection_counts(&self) -> NodeResponses<ConnectionsAnswer> {
+        self.ask_nodes(ConnectionsRequest::default()).await
+    }
+
+    async fn ask_nodes(&self, request: ConnectionsRequest) -> NodeResponses<ConnectionsAnswer> {
+        let own = (self.cluster().address.clone(), self.local_connections(&request));
+        let mut nodes = self
+            .other_nodes()
+            .gather(request, |mut node, request| async move { node.connections(request).await }, Some)
+            .await;
         nodes.push(own);
         nodes.sort_by(|a, b| a.0.cmp(&b.0));
         nodes
     }
 
-    /// Nodes that are more than `factor` above the average ask their surplus clients to connect to another node.
-    ///
-    /// Returns false and moves nothing if a node does not respond, because its clients may be connecting to this node right now.
-    pub async fn balance_connections(&self, factor: f64) -> bool {
-        let (own, others) = (self.connections.len() as u64, self.other_nodes());
-        let counts = remote_connections(&others, None).await;
-        if counts.len() < others.alive().count() {
+    /// The number of connections of each node that is not down.
+    async fn movable_counts(&self) -> Result<BTreeMap<CompactString, u64>, RebalanceError> {
+        let nodes = self.connection_counts().await;
+        let silent = self.other_nodes().silent(&|peer| nodes.iter().any(|(node, _)| node == peer));
+        if let Some(node) = silent.into_iter().next() {
+            return Err(RebalanceError(node));
+        }
+        nodes
+            .into_iter()
+            .map(
+                |(node, answer)| {
+                    if answer.can_rebalance { Ok((node, answer.count)) } else { Err(RebalanceError(node)) }
+                },
+            )
+            .collect()
+    }
+
+    /// Makes one round, unless the nodes are balanced or the last rounds did not help. Returns whether it did.
+    async fn move_surplus(
+        &self,
+        nodes: &BTreeMap<CompactString, u64>,
+        policy: RebalancePolicy,
+        progress: &mut RebalanceProgress,
+    ) -> bool {
+        let counts: Vec<u64> = nodes.values().copied().collect();
+        let Some(keep) = policy.keep(&counts) else {
+            *progress = RebalanceProgress::default();
+            return false;
+        };
+        if !progress.is_promising(&counts) {
+            if progress.futile_rounds == FUTILE_ROUNDS {
+                tracing::info!(connections = ?nodes, "stopped rebalancing: the clients do not move to other nodes");
+            }
             return false;
         }
-        let total = own + counts.iter().map(|(_, node)| node.count).sum::<u64>();
-        let average = total as f64 / (1 + counts.len()) as f64;
-        let limit = (average * (1.0 + factor.max(0.0))).ceil();
-        if others.len() > 0 {
-            remote_connections(&others, Some(limit as u64)).await;
-            self.connections.reset_surplus(limit as usize, None);
-        }
+        // SDKs look up a target in their list by its host alone. Without a target they take the next server.
+        let hosts: BTreeSet<_> = nodes.keys().filter_map(|node| Some(node.rsplit_once(':')?.0)).collect();
+        let targets =
+            nodes.iter().filter(|(_, count)| hosts.len() == nodes.len() && (**count as f64) < average(&counts));
+        let targets = targets.map(|(node, _)| node.to_string()).collect();
+        tracing::info!(connections = ?nodes, keep, "rebalancing: asking clients to connect to other nodes");
+        self.ask_nodes(ConnectionsRequest { keep: Some(keep), targets }).await;
         true
+    }
+
+    /// Nodes that are more than `factor` above the average ask all their surplus clients at once to connect to another node.
+    pub async fn balance_connections(&self, factor: f64) -> Result<(), RebalanceError> {
+        let policy = RebalancePolicy { tolerance: (factor, 0.0), step: 1.0 };
+        self.move_surplus(&self.movable_counts().await?, policy, &mut RebalanceProgress::default()).await;
+        Ok(())
+    }
+
+    /// Moves clients until the nodes are balanced, or until that stops helping. It takes less than [`OPERATION_TIMEOUT`].
+    pub async fn rebalance(&self) -> Result<RebalanceReport, RebalanceError> {
+        let (before, began) = (self.movable_counts().await?, Instant::now());
+        let (mut after, mut progress) = (before.clone(), RebalanceProgress::default());
+        while began.elapsed() + 2 * ROUND < OPERATION_TIMEOUT
+            && self.move_surplus(&after, RebalancePolicy::MANUAL, &mut progress).await
+        {
+            sleep(ROUND).await;
+            after = self.movable_counts().await?;
+        }
+        let balanced = RebalancePolicy::MANUAL.keep(&Vec::from_iter(after.values().copied())).is_none();
+        Ok(RebalanceReport { balanced, before, after })
+    }
+
+    /// Makes a small round after each `interval` in which the members did not change. Only the node with the lowest address does so.
+    /// Never completes.
+    pub async fn rebalance_regularly(self: Arc<Self>, interval: Duration) {
+        let mut progress = RebalanceProgress::default();
+        loop {
+            let cluster = self.cluster();
+            sleep(interval).await;
+            let coordinates =
+                cluster.peers.iter().all(|peer| peer.state == MemberState::Up && cluster.address < peer.address);
+            if !Arc::ptr_eq(&cluster, &self.cluster()) {
+                progress = RebalanceProgress::default();
+            } else if coordinates && let Ok(nodes) = self.movable_counts().await {
+                self.move_surplus(&nodes, RebalancePolicy::AUTOMATIC, &mut progress).await;
+            }
+        }
     }
 }
 
-/// With `keep`, a node with more connections first asks the surplus clients to connect to another node.
-async fn remote_connections(others: &OtherNodes, keep: Option<u64>) -> NodeResponses<ConnectionsAnswer> {
-    others
-        .gather(ConnectionsRequest { keep }, |mut node, request| async move { node.connections(request).await }, Some)
-        .await
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Rebalances clients that go from each node to its `next` one. Returns the counts in the end, and the number of rounds.
+    fn rebalanced(mut counts: [u64; 3], policy: RebalancePolicy, next: [usize; 3]) -> ([u64; 3], u32) {
+        let (mut progress, mut rounds) = (RebalanceProgress::default(), 0);
+        while let Some(keep) = policy.keep(&counts).filter(|_| progress.is_promising(&counts)) {
+            for (node, moved) in counts.map(|count| count.saturating_sub(keep)).into_iter().enumerate() {
+                counts[node] -= moved;
+                counts[next[node]] += moved;
+            }
+            rounds += 1;
+        }
+        (counts, rounds)
+    }
+
+    #[test]
+    fn clients_that_take_the_next_server_end_up_balanced() {
+        for policy in [RebalancePolicy::AUTOMATIC, RebalancePolicy::MANUAL] {
+            for counts in [[0, 13, 1], [9_000, 0, 0], [500, 500, 0]] {
+                let (after, _) = rebalanced(counts, policy, [1, 2, 0]);
+                assert_eq!(policy.keep(&after), None, "{counts:?} became {after:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn clients_that_know_one_address_are_soon_left_alone() {
+        assert_eq!(rebalanced([0, 13, 1], RebalancePolicy::AUTOMATIC, [0, 1, 2]), ([0, 13, 1], FUTILE_ROUNDS));
+    }
+
+    #[test]
+    fn an_automatic_round_is_small_and_tolerates_small_differences() {
+        assert_eq!(RebalancePolicy::AUTOMATIC.keep(&[9_000, 0, 0]), Some(8_100));
+        assert_eq!(RebalancePolicy::AUTOMATIC.keep(&[2, 0, 0]), None);
+        assert_eq!(RebalancePolicy::AUTOMATIC.keep(&[1_050, 1_000, 950]), None);
+    }
 }

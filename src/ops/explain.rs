@@ -1,15 +1,19 @@
 //! Answers `roster explain`. Each node has its own flight recorder, so this reads the events of all nodes.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use compact_str::CompactString;
 use roster_auth::{Authorized, Principal};
 use roster_engine::{
     acl::OperationId,
+    node::{Input, Reply},
     registry::{ServiceView, address},
     timeline::{ExplainScope, InstanceKey, InstanceState, NodeEvents, Timeline, answer},
 };
-use roster_model::{Address, Language, Millis, NodeId, Origin, ServiceKey};
+use roster_model::{Address, ClientId, EventKind, Language, Millis, NodeId, Origin, PublicationId, ServiceKey};
 use roster_wire::{
     peer::{decode_node, encode_service},
     proto::operator::{ExplainAnswer, ExplainRequest},
@@ -110,7 +114,7 @@ impl Ops {
         let (mut instances, mut sentences) = Default::default();
         if !is_about_all {
             timeline.begin_with_services();
-            instances = self.registered(principal, &filter, ahead).await?;
+            instances = self.registered(principal, &filter, &self.still_held(&timeline), ahead).await?;
             let asked = ExplainScope { service: filter.service, ip: filter.ip.map(Into::into), port, begins };
             sentences = answer(&asked, &timeline, &instances);
         }
@@ -123,11 +127,28 @@ impl Ops {
         events.map_err(|error| OpsError::Read("the files of the flight recorder", error))
     }
 
+    /// The publications whose holds are in the timeline, and go on. A hold ends without an event if the lost node returns.
+    fn still_held(&self, timeline: &Timeline) -> BTreeSet<PublicationId> {
+        let holds = timeline.moments.iter().filter_map(|moment| match &moment.kind {
+            EventKind::Held { client, .. } => {
+                Some(PublicationId { client: client.clone(), service: moment.service.clone()? })
+            }
+            _ => None,
+        });
+        let mut held: BTreeSet<_> = holds.collect();
+        held.retain(|id| {
+            let reply = self.connections.runtime().handle(Input::State(id.clone()));
+            matches!(reply, Ok(Reply::State(Some(state))) if state.lease.is_some())
+        });
+        held
+    }
+
     /// The instances that are registered now.
     async fn registered(
         self: &Arc<Self>,
         principal: &Principal,
         filter: &EventFilter,
+        held: &BTreeSet<PublicationId>,
         ahead: Millis,
     ) -> Result<BTreeMap<InstanceKey, InstanceState>, OpsError> {
         self.unfiltered()?;
@@ -141,8 +162,11 @@ impl Ops {
         let (mut all, origins) = (BTreeMap::new(), self.bridges.origins());
         for key in services.iter().filter_map(|key| principal.filter(OperationId::Explain, &**key)) {
             if let Some((service, view)) = self.service(&key)? {
+                let is_held = |client: &ClientId| {
+                    held.contains(&PublicationId { client: client.clone(), service: service.key.clone() })
+                };
                 all.extend(
-                    shown(&view, &origins, filter, ahead)
+                    shown(&view, &origins, filter, &is_held, ahead)
                         .map(|(address, shown)| ((service.key.clone(), address), shown)),
                 );
             }
@@ -155,6 +179,7 @@ fn shown<'a>(
     view: &'a ServiceView,
     origins: &'a [Origin],
     filter: &EventFilter,
+    is_held: &'a dyn Fn(&ClientId) -> bool,
     ahead: Millis,
 ) -> impl Iterator<Item = (Address, InstanceState)> + 'a {
     let mut since = BTreeMap::new();
@@ -173,6 +198,7 @@ fn shown<'a>(
         let shown = InstanceState {
             since,
             healthy: instance.healthy,
+            is_held: is_held(&client),
             enabled: instance.enabled,
             weight: instance.weight,
             origin: client.origin().map(Into::into),

@@ -1,6 +1,7 @@
 //! What operators ask, independent of any protocol. Start at [`Ops`], which has a method for each operation.
 //!
 //! - `drain.rs` takes an instance out of traffic, and waits until no client uses it.
+//! - `connections.rs` rebalances the connections of clients.
 //! - `doctor/` finds what is wrong with the cluster and its clients.
 //! - `explain/` tells what happened to instances, from the events in `recorder/`.
 //! - `losses/` finds services that lost instances, `dependencies.rs` who calls whom, and `trend/` has numbers over time.
@@ -14,7 +15,7 @@
 mod audit;
 pub mod clients;
 pub mod configs;
-mod connections;
+pub mod connections;
 pub mod dependencies;
 pub mod doctor;
 pub mod drain;

@@ -112,10 +112,7 @@ impl Operator for OperatorService {
         &self,
         request: Request<proto::ConnectionsRequest>,
     ) -> Result<Response<proto::ConnectionsAnswer>, Status> {
-        if let Some(keep) = request.into_inner().keep {
-            self.0.connections.reset_surplus(usize::try_from(keep).unwrap_or(usize::MAX), None);
-        }
-        Ok(Response::new(self.0.local_connections()))
+        Ok(Response::new(self.0.local_connections(request.get_ref())))
     }
 
     async fn clients(&self, request: Request<proto::ClientsRequest>) -> Result<Response<proto::ClientsAnswer>, Status> {

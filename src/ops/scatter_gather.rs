@@ -36,11 +36,6 @@ impl Ops {
 }
 
 impl OtherNodes {
-    /// The number of other nodes, including those that are down.
-    pub(super) fn len(&self) -> usize {
-        self.cluster.peers.len()
-    }
-
     /// The nodes that are not down.
     pub(super) fn alive(&self) -> impl Iterator<Item = &Peer> {
         self.cluster.peers.iter().filter(|peer| peer.state != MemberState::Down)

@@ -31,7 +31,7 @@ use tokio::time::Instant;
 use crate::{DataDir, Runtime, durable, propagate_panic};
 
 /// Interval for writing changes.
-const PERIOD: Duration = Duration::from_secs(5);
+const PERIOD: Duration = Duration::from_millis(roster_model::limits::JOURNAL_PERIOD_MILLIS);
 /// After a failed write, the next try comes after this many times the duration of the write. It writes a whole new file, which
 /// may take long.
 const RETRY: u32 = 10;
@@ -394,7 +394,7 @@ mod tests {
         }
 
         fn register(&self, number: u16) {
-            let client = ClientId::connection(number.into(), ([10, 0, 0, 1], 80).into());
+            let client = ClientId::connection(NodeId(1), 0, number.into(), ([10, 0, 0, 1], 80).into());
             self.runtime.handle(Input::Connect(client.clone(), Attributes::default())).expect("connects");
             let service = ServiceKey::new("", "", "orders").expect("legal");
             let instance = Instance { ip: "10.0.0.1".into(), port: number, ..Instance::default() };

@@ -232,6 +232,9 @@ impl Server {
         tasks.spawn(until(stop.clone(), connections.clone().detect()));
         tasks.spawn(until(stop.clone(), api.ops.bridges.clone().run(settings.kubernetes.clone())));
         tasks.spawn(until(stop.clone(), upkeep(api.ops.clone())));
+        if let Some(interval) = settings.rebalance_interval {
+            tasks.spawn(until(stop.clone(), api.ops.clone().rebalance_regularly(interval)));
+        }
         tasks.spawn(until(ended.clone(), runtime.clone().persist_clock_ceiling(data.clone())));
         tasks.spawn(until(stop.clone(), cluster_log::log_changes(runtime.clone(), recorder.clone())));
         tasks.spawn(until(ended.clone(), record(recorder.clone(), loaded.clone())));
@@ -400,7 +403,7 @@ fn auth_tasks(
 async fn redirect_clients(group: Arc<Group>, connections: Arc<Connections>) {
     loop {
         group.stopped_serving().await;
-        connections.reset_surplus(0, None);
+        connections.reset_surplus(0, &[]);
     }
 }
 

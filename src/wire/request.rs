@@ -77,7 +77,8 @@ pub enum InstanceOperation {
     /// Publish it in place of whatever this client published for the service.
     Register(Box<Instance>),
     /// Publish nothing for the service any more.
-    Deregister,
+    /// The named instance, if it is valid, only serves to find what the client published over an earlier connection.
+    Deregister(Option<Box<Instance>>),
 }
 
 /// What is to be done with a persistent instance.
@@ -172,8 +173,10 @@ impl RequestForm {
                 instance.check_legal().map_err(|fault| RequestError::thrown(400, fault.to_string()))?;
                 InstanceOperation::Register(Box::new(instance))
             }
-            "deregisterInstance" if self.instance.0.is_some() => InstanceOperation::Deregister,
-            "deregisterInstance" => return Err(RequestError::thrown(500, "Instance can not be null.")),
+            "deregisterInstance" => {
+                let form = self.instance.0.ok_or(RequestError::thrown(500, "Instance can not be null."))?;
+                InstanceOperation::Deregister(form.into_lenient_instance(&service).ok().map(Box::new))
+            }
             other => return Err(unsupported(other)),
         };
         Ok(Request::Instance(service, operation))

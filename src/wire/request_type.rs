@@ -37,8 +37,9 @@ pub enum RequestType {
     ClusterOnly(&'static str),
 }
 
-/// Types of clients that expect more than naming, each with the response class its SDK waits for.
-const NOT_IMPLEMENTED: [(&str, &str); 8] = [
+/// Types of clients that expect more than naming, each with the response class its SDK waits for. These are the classes of
+/// Java 3.3.0. After an `ErrorResponse` it would treat its connection as unhealthy.
+const NOT_IMPLEMENTED: [(&str, &str); 16] = [
     ("LockOperationRequest", "LockOperationResponse"),
     ("QueryMcpServerRequest", "QueryMcpServerResponse"),
     ("ReleaseMcpServerRequest", "ReleaseMcpServerResponse"),
@@ -47,6 +48,14 @@ const NOT_IMPLEMENTED: [(&str, &str); 8] = [
     ("ReleaseAgentCardRequest", "ReleaseAgentCardResponse"),
     ("AgentEndpointRequest", "AgentEndpointResponse"),
     ("QueryPromptRequest", "QueryPromptResponse"),
+    ("BatchAgentEndpointRequest", "AgentEndpointResponse"),
+    ("AgentDiscoveryRpcRequest", "AgentDiscoveryResponse"),
+    ("AgentEndpointRegisterRpcRequest", "AgentEndpointOperationResponse"),
+    ("AgentEndpointDeregisterRpcRequest", "AgentEndpointOperationResponse"),
+    ("AgentPublishRpcRequest", "AgentPublishRpcResponse"),
+    ("AgentSearchRpcRequest", "AgentSearchResponse"),
+    ("AgentSubscribeRpcRequest", "AgentSubscribeRpcResponse"),
+    ("AgentUnsubscribeRpcRequest", "AgentUnsubscribeRpcResponse"),
 ];
 
 /// Types that are for the cluster port only.

@@ -6,12 +6,14 @@ import shutil
 import subprocess
 import sys
 import threading
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from harness import Failure
 
 HERE = Path(__file__).resolve().parent
 CACHE = HERE / ".cache"
+INSTALL = 900  # seconds for one step of building a client
 
 
 class Client:
@@ -143,6 +145,19 @@ class Node(Client):
         return ["node", self.built / "client.js"]
 
 
+class Rust(Client):
+    """An example of the root package, so that it shares the compiled libraries of `cargo test`."""
+
+    tools = ("cargo",)
+
+    def build(self, seconds):
+        self.execute(seconds, "cargo", "build", "--locked", "--example", "rust-client", cwd=HERE.parents[1])
+        shutil.copy(HERE.parents[1] / "target/debug/examples/rust-client", self.built / "client")
+
+    def argv(self, directory):
+        return ["env", f"HOME={directory}", self.built / "client"]  # the client keeps a cache there
+
+
 # In this order, each gRPC client registers instances that the next one watches.
 ALL = [
     Python("python", "python", keeps=True, starts_slowly=True),
@@ -154,7 +169,22 @@ ALL = [
     Node("node", "node", beats=(1, 12, 14), udp_pushes=True, hears_empty=False, swaps=False),
     Java("1.4.8", beats=(1, 5, 8), udp_pushes=True, swaps=False),
 ]
+# It only publishes and watches, for `faults`. `cargo test` covers the rest.
+RUST = Rust("rust", "rust")
 # It only manages configs.
 MAINTAINER = Java("3.1.0", "java-maintainer")
 # The client that starts fastest comes first, because it is started for each repeated query.
 OBSERVERS = ["go", "python-http", "node", "python", "java-1.4.8", "java-2.5.1", "java-3.0.3"]
+
+
+def install(report, chosen):
+    """Builds the clients whose tools are installed."""
+    usable = []
+    for client in chosen:
+        if missing := client.missing():
+            report.line(f"{client.name}: all scenarios", "skipped", 0, f"no {', '.join(missing)}")
+        else:
+            usable.append(client)
+    with ThreadPoolExecutor() as pool:
+        done = pool.map(lambda client: report.scenario(f"{client.name}: builds", client.install, INSTALL), usable)
+        return [client for client, good in zip(usable, done) if good]

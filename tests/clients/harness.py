@@ -113,6 +113,7 @@ class ClientProcess(Process):
         self.clock = clock
         self.last = "nothing"
         self.lines = queue.Queue()
+        self.history = []  # all lines, each with its time
         self.started = threading.Event()  # set by its first line, or its end
         threading.Thread(target=self._read, args=(directory / "stdout",), daemon=True).start()
 
@@ -121,6 +122,7 @@ class ClientProcess(Process):
             for line in self.child.stdout:
                 copy.write(line)
                 copy.flush()
+                self.history.append((time.monotonic(), line.strip()))
                 self.lines.put(line.strip())
                 self.started.set()
         self.lines.put(None)

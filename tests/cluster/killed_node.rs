@@ -9,8 +9,8 @@ use crate::support::{
     until,
 };
 
-/// SDKs as they name themselves, with their leases in seconds (`engine/distro/ownership.rs`).
-const LOST_CLIENTS: [(&str, u64); 2] = [("Nacos-Java-Client:v2.5.1", 15), ("Nacos-Rust-Client:0.8.3", 20)];
+/// SDKs as they name themselves, with their leases in seconds (`engine/distro/lease.rs`).
+const LOST_CLIENTS: [(&str, u64); 2] = [("Nacos-Go-Client:v2.3.5", 20), ("Nacos-Java-Client:v2.5.1", 30)];
 /// How long a client of the Rust SDK may need to reconnect and register again.
 const RECONNECT: Duration = Duration::from_secs(20);
 

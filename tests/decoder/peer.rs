@@ -71,7 +71,7 @@ pub fn samples() -> Vec<Vec<u8>> {
         })
     };
     let own = || ClientId::address("10.0.0.1", 80);
-    let theirs = || ClientId::connection(EPOCH, ([10, 0, 0, 2], 80).into());
+    let theirs = || ClientId::from("1700000000000_10.0.0.2_80");
     let version = Version { time: SteadyTime(HybridTime::at(EPOCH).0), heard: HybridTime::at(EPOCH), node: NodeId(3) };
     let known = MemberGossip { address: "n3:1".into(), life: Some(incarnation(3)), told: true };
     let heartbeat = |phase, regard| {

@@ -130,10 +130,10 @@ async fn a_client_that_reconnects_keeps_its_instances_and_subscriptions() {
 
     // All connections end as when a node stops. The node keeps running, and both clients reconnect to it.
     node.server().connections().reset_gradually(1, Duration::ZERO).await;
-    assert_eq!(node.stats().size.instances, 0, "removed at once");
+    assert_eq!(node.stats().size.instances, 1, "held until the client is back");
     publisher.register_instance("bills".to_owned(), None, instance(9, "a")).await.ok();
     let back = async {
-        while node.stats().size.instances == 0 {
+        while node.stats().size.instances < 2 {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };

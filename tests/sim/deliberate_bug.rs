@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use roster_engine::node::Input;
-use roster_model::{HybridTime, PublicationId, PublicationState, SteadyTime, Tick};
+use roster_model::{CloseReason, HybridTime, PublicationId, PublicationState, SteadyTime, Tick};
 use roster_wire::peer::{Heartbeat, Message};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,6 +44,12 @@ pub enum DeliberateBug {
     OwnSteadyTime,
     /// After a pause, a node takes each closed connection for the end of its client.
     TrustsClosedConnections,
+    /// Java has a node lease of 15 s, which is less than it needs to leave a silent node.
+    ShortLease,
+    /// A connection that a proxy has reset counts as a dead client.
+    IgnoresProxies,
+    /// So does one that the client has closed because it was asked to move.
+    ForgetsResets,
 }
 
 /// The last state of each publication that was sent.
@@ -64,7 +70,10 @@ impl DeliberateBug {
         DeliberateBug::SendsNoHealthStatuses,
     ];
     /// Bugs that need a rare coincidence.
-    pub const RARE: [DeliberateBug; 8] = [
+    pub const RARE: [DeliberateBug; 11] = [
+        DeliberateBug::ShortLease,
+        DeliberateBug::IgnoresProxies,
+        DeliberateBug::ForgetsResets,
         DeliberateBug::TrustsClosedConnections,
         DeliberateBug::RemovalComesAlone,
         DeliberateBug::OwnSteadyTime,
@@ -115,12 +124,18 @@ impl DeliberateBug {
 
     /// What the node gets before this input.
     pub fn precedes(self, input: &Input) -> Vec<Input> {
-        let (Self::TrustsClosedConnections, Input::Disconnect(client, reason)) = (self, input) else {
-            return Vec::new();
-        };
-        // The first input lets the node notice its pause.
-        let answer = Input::DetectionAnswered { client: client.clone(), sent: Tick(u64::MAX) };
-        vec![Input::Disconnect("nobody".into(), *reason), answer]
+        let Input::Disconnect(client, reason) = input else { return Vec::new() };
+        match (self, reason) {
+            (Self::TrustsClosedConnections, _) => {
+                // The first input lets the node notice its pause.
+                let answer = Input::DetectionAnswered { client: client.clone(), sent: Tick(u64::MAX) };
+                vec![Input::Disconnect("nobody".into(), *reason), answer]
+            }
+            (Self::IgnoresProxies, CloseReason::ProxiedTransportBroke) | (Self::ForgetsResets, CloseReason::Moved) => {
+                vec![Input::Disconnect(client.clone(), CloseReason::TransportBroke)]
+            }
+            _ => Vec::new(),
+        }
     }
 
     /// Whether the node does not get this input.

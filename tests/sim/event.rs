@@ -4,7 +4,7 @@ use std::{ops::Range, sync::Arc};
 
 use bytes::Bytes;
 use roster_engine::{health::ProbeId, node::Input, push::PushNo};
-use roster_model::{Incarnation, Millis, ProbeResult, PublicationState, SteadyTime, Tick};
+use roster_model::{CloseReason, Incarnation, Millis, ProbeResult, PublicationState, SteadyTime, Tick};
 use roster_wire::peer::Message;
 
 /// Simulated time since the start, in microseconds.
@@ -112,6 +112,7 @@ pub enum AtHost {
     },
     Close {
         connection: u64,
+        reason: CloseReason,
     },
     Ask {
         connection: u64,

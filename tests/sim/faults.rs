@@ -1,5 +1,7 @@
 //! Starts and ends the actions of a plan: faults, and changes by clients.
 
+use roster_model::CloseReason;
+
 use crate::{
     event::{AtClient, AtHost, Event, MILLI, SECOND, Timer},
     host::Session,
@@ -39,6 +41,11 @@ impl World {
             }
             Fault::Pause { host } => self.pause(host),
             Fault::Stop { host } => self.stop(host),
+            Fault::ProxyRestart => {
+                properties::proxy_restarts(self);
+                (0..self.clients.len())
+                    .for_each(|client| self.end_connection(client, CloseReason::ProxiedTransportBroke));
+            }
             Fault::Cut { from, to } => self.cut(from, to),
             Fault::Split { set } => self.over_split(set, Self::cut),
             Fault::Slow { a, b, by } => {
@@ -74,7 +81,7 @@ impl World {
                 self.network.link_mut(b, a).slowed -= by;
             }
             Fault::Away { host, .. } => self.add_member(host),
-            Fault::Break { .. } | Fault::Jump { .. } => {}
+            Fault::Break { .. } | Fault::ProxyRestart | Fault::Jump { .. } => {}
         }
         self.oracle.disturbed(self.now);
         self.observe();

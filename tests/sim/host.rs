@@ -12,7 +12,7 @@ use roster_engine::{
     timeline::NodeEvents,
 };
 use roster_model::{
-    ClientId, Event, EventKind, HybridTime, Instance, Millis, NodeId, Now, PublicationState, Tick, WatchedName,
+    ClientId, Event, EventKind, HybridTime, Instance, Millis, NodeId, Now, PublicationState, Sdk, Tick, WatchedName,
 };
 use roster_wire::peer::{JournalTime, Phase};
 
@@ -167,7 +167,10 @@ impl Host {
         }
         self.ticks_from = now / MILLI;
         let membership = Membership { this: self.disk.node, address: self.address.clone(), peers, joins: false };
-        let settings = NodeSettings { trace: true, ..NodeSettings::DEFAULT };
+        let mut settings = NodeSettings { trace: true, ..NodeSettings::DEFAULT };
+        if bug == Some(DeliberateBug::ShortLease) {
+            settings.leases.node = settings.leases.node.with(Sdk::Java, 15_000);
+        }
         let node = Node::new(settings, membership, self.now(now), self.disk.ceiling);
         self.life += 1;
         self.process = Some(Process {

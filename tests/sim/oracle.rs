@@ -25,6 +25,8 @@ pub struct Oracle {
     unreachable: Vec<Micros>,
     /// When a fault last started or ended.
     pub disturbed_at: Micros,
+    /// The hosts that must have recognized the last restart of the proxy.
+    pub outage_witnesses: Vec<usize>,
     /// When a process last ended.
     pub killed_at: Micros,
     /// When a disk was last lost.
@@ -46,7 +48,7 @@ pub struct Connection {
     pub owner: Incarnation,
     /// When its node noticed its end.
     pub ended: Option<Micros>,
-    /// When its node died or left.
+    /// When its node died or left, or lost it in a way that leaves a lease.
     pub orphaned: Option<Micros>,
     /// The services of its [`Oracle::unreported_twins`] that other nodes still had at that time.
     pub twin_services: Vec<u8>,
@@ -72,6 +74,7 @@ impl Oracle {
             pairs: vec![Pair { troubled_since: Some(0), well_since: 0, trouble_from: 0 }; hosts * hosts],
             unreachable: vec![0; hosts * hosts],
             disturbed_at: 0,
+            outage_witnesses: Vec::new(),
             killed_at: 0,
             wiped_at: None,
             clocks_set_at: 0,

@@ -86,6 +86,8 @@ pub enum Fault {
         host: usize,
         told: bool,
     },
+    /// The proxy ends the connections of all clients.
+    ProxyRestart,
     /// The wall clock jumps by this number of milliseconds.
     Jump {
         host: usize,
@@ -121,6 +123,8 @@ pub enum Act {
     Begin,
     /// Loses its connection without being told.
     Blip,
+    /// Is asked to move: closes its connection, and registers again at the next host.
+    Move,
     /// Stops acknowledging pushes, or starts again.
     Mute(bool),
     /// An HTTP client sends each request to any node, or always to the same one.
@@ -145,17 +149,20 @@ pub enum Theme {
     Sleep,
     /// As in `roster chaos`: nodes fail while others are cut off, and busy clients move between them.
     Handover,
+    /// One fault at a time, with the measured SDKs. No instance may vanish, whatever the leases are.
+    Everyday,
 }
 
 /// How long the cluster may need to reach the right state after all faults: confirmation of dead nodes, the longest lease, the
 /// slowest new registration, missing heartbeats, and a reserve.
-pub const SETTLES: Micros = (5 + 35 + 30 + 30 + 20) * SECOND;
+pub const SETTLES: Micros = (5 + 55 + 30 + 30 + 20) * SECOND;
 
 impl Plan {
     pub fn new(seed: u64) -> Self {
         let mut chance = Chance::new(seed, 1);
         let theme = match chance.below(100) {
             _ if Chance::new(seed, 6).percent(25) => Theme::Handover,
+            _ if Chance::new(seed, 7).percent(15) => Theme::Everyday,
             0..5 => Theme::Calm,
             5..25 => Theme::Rolling,
             25..35 => Theme::Blackout,
@@ -165,7 +172,7 @@ impl Plan {
             _ => Theme::Sleep,
         };
         let hosts = match (theme, chance.below(100)) {
-            (Theme::Rolling | Theme::Cuts, _) => 3,
+            (Theme::Rolling | Theme::Cuts | Theme::Everyday, _) => 3,
             (Theme::Handover, 0..70) => 3,
             (Theme::Handover, _) => 5,
             (_, 0..5) => 1,

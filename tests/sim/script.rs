@@ -18,6 +18,7 @@ pub fn write(plan: &mut Plan, chance: &mut Chance) {
     }
     match plan.theme {
         Theme::Calm => {}
+        Theme::Everyday => write_everyday(plan, chance),
         Theme::Rolling => write_rolling(plan, chance),
         Theme::Blackout => write_blackout(plan, chance),
         Theme::Sleep => write_sleep(plan, chance),
@@ -26,6 +27,7 @@ pub fn write(plan: &mut Plan, chance: &mut Chance) {
     }
     write_membership(plan, &mut Chance::new(plan.seed, 4));
     write_reborn(plan, &mut Chance::new(plan.seed, 5));
+    write_reconnects(plan, &mut Chance::new(plan.seed, 8));
     plan.actions.sort_by_key(|action| action.at);
 }
 
@@ -54,8 +56,8 @@ fn write_client(plan: &mut Plan, client: usize, chance: &mut Chance) {
             60..65 => Act::Unsubscribe { service },
             65..72 => Act::Quit,
             72..78 => Act::Die,
-            78..86 => Act::Blip,
-            86..92 => Act::Mute(chance.percent(50)),
+            78..86 if plan.theme != Theme::Everyday => Act::Blip,
+            78..92 => Act::Mute(chance.percent(50)),
             _ => Act::Roam(chance.percent(70)),
         };
         let ends = matches!(what, Act::Quit | Act::Die);
@@ -96,6 +98,34 @@ fn write_rolling(plan: &mut Plan, chance: &mut Chance) {
         at += lasts + chance.within(8 * SECOND, 20 * SECOND);
     }
     plan.heal_at = plan.heal_at.max(at);
+}
+
+/// Three faults. Each begins when all clients have recovered from the last one.
+fn write_everyday(plan: &mut Plan, chance: &mut Chance) {
+    let mut at = FAULTS_FROM + chance.below(5 * SECOND);
+    for _ in 0..3 {
+        let (host, lasts) = (chance.index(plan.skews.len()), chance.within(2 * SECOND, 70 * SECOND));
+        match chance.below(6) {
+            0 | 1 => fault(plan, at, lasts, Fault::Pause { host }),
+            2 => fault(plan, at, lasts, Fault::Crash { host }),
+            3 => fault(plan, at, lasts, Fault::Stop { host }),
+            4 => fault(plan, at, 0, Fault::ProxyRestart),
+            _ => (0..plan.clients.len()).for_each(|client| act(plan, at, client, Act::Move)),
+        }
+        at += lasts.max(50 * SECOND) + 15 * SECOND;
+    }
+    plan.heal_at = plan.heal_at.max(at);
+}
+
+/// The proxy restarts and clients are moved, in the middle of other faults.
+fn write_reconnects(plan: &mut Plan, chance: &mut Chance) {
+    if !matches!(plan.theme, Theme::Storm | Theme::Cuts | Theme::Handover) {
+        return;
+    }
+    for _ in 0..chance.below(4) {
+        let (at, client) = (chance.within(FAULTS_FROM, plan.heal_at), chance.index(plan.clients.len()));
+        if chance.percent(30) { fault(plan, at, 0, Fault::ProxyRestart) } else { act(plan, at, client, Act::Move) }
+    }
 }
 
 fn write_blackout(plan: &mut Plan, chance: &mut Chance) {
@@ -227,7 +257,7 @@ fn write_reborn(plan: &mut Plan, chance: &mut Chance) {
 /// them meanwhile.
 fn write_membership(plan: &mut Plan, chance: &mut Chance) {
     let hosts = plan.skews.len();
-    if hosts < 2 || plan.theme == Theme::Handover || !chance.percent(25) {
+    if hosts < 2 || matches!(plan.theme, Theme::Handover | Theme::Everyday) || !chance.percent(25) {
         return;
     }
     let first = chance.index(hosts);

@@ -21,6 +21,8 @@ use crate::{
 
 /// A stopping process closes its connections in this number of steps.
 const SLICES: u32 = 10;
+/// All connections come through one proxy.
+const PROXY_IP: &str = "10.0.2.1";
 
 impl World {
     pub fn at_host(&mut self, host: usize, mut what: AtHost) {
@@ -66,7 +68,7 @@ impl World {
             AtHost::Unlinked { life, to } => self.unlinked(host, (life, to), false),
             what @ AtHost::Arrive { .. } => self.arrive(host, what),
             AtHost::Open { client, connection } => self.open(host, client, connection),
-            AtHost::Close { connection } => self.close(host, connection),
+            AtHost::Close { connection, reason } => self.close(host, connection, reason),
             AtHost::Ask { connection, request } => self.asked(host, connection, &request),
             AtHost::Ack { connection, push, success } => {
                 if let Some(client) = self.session(host, connection).map(|session| session.id.clone()) {
@@ -104,8 +106,13 @@ impl World {
             return;
         }
         let port = self.clients[client].next_port();
-        let address: SocketAddr = format!("{}:{port}", client_ip(client)).parse().expect("an address");
-        let id = ClientId::connection(self.hosts[host].now(self.now).wall, address);
+        let address: SocketAddr = format!("{PROXY_IP}:{port}").parse().expect("an address");
+        let id = ClientId::connection(
+            self.hosts[host].disk.node,
+            connection as u32,
+            self.hosts[host].now(self.now).wall,
+            address,
+        );
         let attributes: Attributes = self.clients[client].kind.attributes().on_host(&client_ip(client));
         self.feed(host, Input::Connect(id.clone(), attributes));
         let incarnation = self.hosts[host].process.as_ref().expect("it serves").node.cluster().this;
@@ -118,17 +125,18 @@ impl World {
         self.later_at_client(after, client, AtClient::Opened { connection });
     }
 
-    /// The client has closed the connection.
-    fn close(&mut self, host: usize, connection: u64) {
+    /// The host notices the end of a connection.
+    fn close(&mut self, host: usize, connection: u64, reason: CloseReason) {
         let Some(process) = &mut self.hosts[host].process else { return };
         let Some(session) = process.sessions.remove(&connection) else { return };
         match session.unanswered {
             // A client that ended during the pause looks exactly like one that moved.
             Some(_) => self.oracle.orphaned(&session.id, self.now),
+            None if reason != CloseReason::TransportEnded => self.oracle.orphaned(&session.id, self.now),
             None => self.oracle.ended(&session.id, self.now),
         }
-        properties::closing(self, host, connection, &session);
-        self.feed(host, Input::Disconnect(session.id, CloseReason::TransportEnded));
+        properties::closing(self, host, reason, &session);
+        self.feed(host, Input::Disconnect(session.id, reason));
     }
 
     fn asked(&mut self, host: usize, connection: u64, request: &Request) {

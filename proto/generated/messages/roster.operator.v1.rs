@@ -32,11 +32,14 @@ pub struct Subscriber {
     #[prost(string, tag = "6")]
     pub clusters: ::prost::alloc::string::String,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ConnectionsRequest {
     /// The called node first tells clients to connect elsewhere until so many are left. Absent: it only counts.
     #[prost(uint64, optional, tag = "1")]
     pub keep: ::core::option::Option<u64>,
+    /// The main addresses of the nodes that these clients shall connect to, in turn. Empty: the clients choose.
+    #[prost(string, repeated, tag = "2")]
+    pub targets: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, ::prost::Message)]
 pub struct ConnectionsAnswer {
@@ -47,6 +50,9 @@ pub struct ConnectionsAnswer {
     pub cpu: f64,
     #[prost(double, tag = "3")]
     pub load: f64,
+    /// Whether the node is ready, and holds the instances of clients that it moves.
+    #[prost(bool, tag = "4")]
+    pub can_rebalance: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ExplainRequest {

@@ -59,7 +59,7 @@ pub struct Life {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Frame {
-    #[prost(oneof = "frame::Message", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9")]
+    #[prost(oneof = "frame::Message", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10")]
     pub message: ::core::option::Option<frame::Message>,
 }
 /// Nested message and enum types in `Frame`.
@@ -84,6 +84,8 @@ pub mod frame {
         LeaveTaken(super::LeaveTaken),
         #[prost(message, tag = "9")]
         HealthStatuses(super::HealthStatuses),
+        #[prost(message, tag = "10")]
+        ConnectionBroke(super::ConnectionBroke),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -193,6 +195,12 @@ pub struct Wanted {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LeaveTaken {}
+/// The connection of a provider broke behind a proxy. Several of these at once mean that the proxy has failed.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ConnectionBroke {
+    #[prost(string, tag = "1")]
+    pub client: ::prost::alloc::string::String,
+}
 /// What health checks found out. The receiver keeps what is newer than what it knows.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct HealthStatuses {

@@ -204,7 +204,7 @@ impl Resolver {
         let known = self.cache.lock().get(name.as_bytes(), CachedService::bytes)?;
         known.service.note_read(self.expiry(moment.now));
         let view = known.service.view();
-        let is_certain = view.ephemeral || moment.reader.complete().is_ok();
+        let is_certain = moment.reader.check_certain(Some(&view)).is_ok();
         let age = moment.now.0.saturating_sub(known.found.load(Ordering::Relaxed));
         (is_certain && age < MEANING_MILLIS && known.is_current(&view)).then_some(known)
     }

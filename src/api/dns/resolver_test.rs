@@ -280,6 +280,8 @@ fn unknown_is_servfail_nobody_is_empty_and_no_service_is_nxdomain() {
     // While committed data may be missing, only what is known for certain is answered.
     scene.register("orders", many(1));
     scene.handle(Input::Recovering(true));
+    assert_eq!(scene.tcp("orders.service.nacos", Rtype::A).rcode, Rcode::SERVFAIL, "it is about to catch up");
+    scene.handle(Input::Unavailable("its disk failed".into()));
     assert_eq!(scene.tcp("orders.service.nacos", Rtype::A).records.len(), 1, "an ephemeral service");
     assert_eq!(scene.tcp("ledger.service.nacos", Rtype::A).rcode, Rcode::SERVFAIL);
     scene.handle(Input::Recovering(false));

@@ -56,6 +56,13 @@ async fn change(api: &Api, change: MemberChange) -> ApiResult {
     Ok(json_response(&json!({"id": id})))
 }
 
+/// `POST /roster/v1/cluster/rebalance`: moves clients until all nodes have about as many connections.
+pub(crate) async fn rebalance(context: &Context) -> ApiResult {
+    let report =
+        context.api.rebalance().await.map_err(|error| ApiError(StatusCode::SERVICE_UNAVAILABLE, error.to_string()))?;
+    Ok(json_response(&json!(report)))
+}
+
 /// `POST /roster/v1/cluster/snapshot`: writes a Raft snapshot on this node.
 pub(crate) async fn snapshot(context: &Context) -> ApiResult {
     context.api.group.snapshot().await?;

@@ -143,6 +143,7 @@ routes! {
     Post "/cluster/members" JoinCluster cluster_admin::join, [NODE.required()], while_loading: true, timeout: OPERATION_REQUEST_TIMEOUT;
     Delete "/cluster/members" RemoveNode cluster_admin::remove, [NODE.required()], while_loading: true, timeout: OPERATION_REQUEST_TIMEOUT;
     Post "/cluster/leader" TransferLeadership cluster_admin::transfer, [NODE], while_loading: true, timeout: OPERATION_REQUEST_TIMEOUT;
+    Post "/cluster/rebalance" BalanceConnections cluster_admin::rebalance, [], timeout: OPERATION_REQUEST_TIMEOUT;
     Post "/cluster/snapshot" WriteSnapshot cluster_admin::snapshot, [], while_loading: true, timeout: OPERATION_REQUEST_TIMEOUT;
     Get "/cluster/backup" DownloadBackup cluster_admin::backup, [], while_loading: true, timeout: OPERATION_REQUEST_TIMEOUT,
         content_type: "application/octet-stream";

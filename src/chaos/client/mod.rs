@@ -11,7 +11,7 @@ mod tally;
 use std::{
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
     time::{Duration, Instant},
 };
@@ -29,6 +29,7 @@ pub use self::{
     tally::{CallCounters, CallError},
 };
 
+pub(crate) const AGENT: &str = concat!("Roster-Bench:v", env!("CARGO_PKG_VERSION"));
 const HEALTH_CHECK_PERIOD: Duration = Duration::from_secs(5);
 const REGISTRATION_POLL: Duration = Duration::from_millis(10);
 const COMMON_BODY: &[u8] = br#"{"headers":{},"module":"internal"}"#;
@@ -49,6 +50,8 @@ pub struct NacosClient {
     calls: Arc<UnaryCalls>,
     stream: PushStream,
     health_checks: JoinHandle<()>,
+    /// Whether the server has sent a `ConnectResetRequest`.
+    is_reset: Arc<AtomicBool>,
 }
 
 struct UnaryCalls {
@@ -63,6 +66,16 @@ struct UnaryCalls {
 impl NacosClient {
     /// Connects and does the handshake. `tally` counts the traffic and the errors of the stream.
     pub async fn connect(
+        address: &ServerEndpoint,
+        tally: Arc<CallCounters>,
+        on_push: PushCallback,
+    ) -> Result<Self, CallError> {
+        Self::connect_as(AGENT, address, tally, on_push).await
+    }
+
+    /// Like [`Self::connect`], with the name of an SDK. That decides which leases the client gets.
+    pub(crate) async fn connect_as(
+        agent: &str,
         address: &ServerEndpoint,
         tally: Arc<CallCounters>,
         on_push: PushCallback,
@@ -82,26 +95,31 @@ impl NacosClient {
             last_call: AtomicU64::new(0),
         });
         let options = HandshakeOptions {
-            client_version: format!("Roster-Bench:v{}", env!("CARGO_PKG_VERSION")),
+            client_version: agent.to_owned(),
             token: address.token.clone(),
             poll_interval: REGISTRATION_POLL,
         };
+        let is_reset = Arc::new(AtomicBool::new(false));
+        let reset = Arc::clone(&is_reset);
         let push_tally = Arc::clone(&tally);
         let on_request = move |request: ServerRequest| {
             if request.kind == "NotifySubscriberRequest" {
                 push_tally.push(request.size);
                 on_push(ReceivedPush { arrived: request.arrived.into_std(), body: request.body });
+            } else if request.kind == "ConnectResetRequest" {
+                reset.store(true, Relaxed);
             }
         };
         let stream = channel.handshake(options, on_request, move |error| tally.error(&error.to_string())).await;
         let stream = stream.map_err(|error| CallError::Failed(format!("handshake with {}: {error}", address.uri)))?;
         let health_checks = tokio::spawn(Arc::clone(&calls).keep_alive());
-        Ok(Self { calls, stream, health_checks })
+        Ok(Self { calls, stream, health_checks, is_reset })
     }
 
-    /// Whether the push stream is open. If the network is cut, this stays true until a call fails.
+    /// Whether the push stream is open, and the client was not asked to move. If the network is cut, this stays true until
+    /// a call fails.
     pub(crate) fn is_connected(&self) -> bool {
-        self.stream.is_open()
+        self.stream.is_open() && !self.is_reset.load(Relaxed)
     }
 
     /// Registers an ephemeral instance, which replaces this client's earlier instances of the service.

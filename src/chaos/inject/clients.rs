@@ -1,8 +1,9 @@
-//! Clients that behave badly.
+//! Clients that behave badly, and faults of their connections.
 
 use std::{future::pending, io, sync::Arc, time::Duration};
 
 use anyhow::{Context, Result};
+use reqwest::Method;
 use roster_model::{GRPC_OFFSET, PEER_OFFSET};
 use roster_net::grpc::request_client::RequestClient;
 use roster_wire::envelope::payload;
@@ -18,6 +19,8 @@ use tonic::transport::Endpoint;
 use super::{Injection, Injector, name};
 use crate::client::{ClientInstance, NacosClient, ServerEndpoint, ignore_pushes};
 
+/// The time in which all clients register again, and nodes connect to each other again.
+const RECONNECTED: Duration = Duration::from_secs(5);
 const STORM: usize = 300;
 /// How long the clients of a storm stay connected.
 const STAY: Duration = Duration::from_secs(2);
@@ -40,6 +43,33 @@ impl Injector {
             sleep(AGAIN).await;
         }
         self.any()
+    }
+
+    pub(super) async fn reset_proxy(&self) -> Injection {
+        sleep(RECONNECTED).await;
+        let count = self.load_balancer.reset();
+        sleep(RECONNECTED).await;
+        Injection {
+            target: "the proxy".into(),
+            evidence: (count > 0).then(|| format!("{count} connections were reset")),
+        }
+    }
+
+    pub(super) async fn move_clients(&self) -> Injection {
+        let mut asked = 0;
+        for node in &self.nodes.all {
+            let answer = self
+                .nodes
+                .http
+                .call(Method::GET, &node.main, "/nacos/v2/core/loader/reloadCurrent?count=0", Default::default())
+                .await;
+            asked += usize::from(answer.is_ok_and(|(status, _)| status == 200));
+        }
+        sleep(RECONNECTED).await;
+        Injection {
+            target: "all".into(),
+            evidence: (asked > 0).then(|| format!("{asked} nodes asked their clients to move")),
+        }
     }
 
     pub(super) async fn storm(&mut self, node: usize) -> Result<Injection> {

@@ -19,13 +19,16 @@ use super::{
     nodes::{ChaosCluster, Release},
     shim::ShimFault,
 };
-use crate::{client::ServerEndpoint, fault::FaultGroup, proxy::LinkCondition, random::SeededRng};
+use crate::{
+    client::ServerEndpoint, fault::FaultGroup, load_balancer::LoadBalancer, proxy::LinkCondition, random::SeededRng,
+};
 
 /// Injects one fault after the other.
 pub(crate) struct Injector {
     pub nodes: Arc<ChaosCluster>,
     pub journal: Arc<RunJournal>,
     pub servers: Arc<Vec<ServerEndpoint>>,
+    pub load_balancer: Arc<LoadBalancer>,
     pub chance: SeededRng,
 }
 
@@ -49,12 +52,17 @@ impl Injector {
             | FaultKind::Upgrade
             | FaultKind::Rollback
             | FaultKind::Pause
+            | FaultKind::Freeze
             | FaultKind::EmptiedDisk
             | FaultKind::FullDisk
             | FaultKind::FailingSync => self.any(),
             FaultKind::ClockJump => return self.draw_jump().await,
             FaultKind::CutOff | FaultKind::Halves | FaultKind::OneWay | FaultKind::SlowLink => self.any_running(),
-            FaultKind::Delay | FaultKind::BandwidthLimit | FaultKind::Loss => 0,
+            FaultKind::Delay
+            | FaultKind::BandwidthLimit
+            | FaultKind::ProxyReset
+            | FaultKind::MoveClients
+            | FaultKind::Loss => 0,
             FaultKind::ConnectionStorm | FaultKind::SlowSubscriber | FaultKind::HostileClient => self.any_ready().await,
         };
         Ok(TargetedFault { kind, node, jump: 0 })
@@ -70,8 +78,11 @@ impl Injector {
 
     pub(crate) async fn inject(&mut self, fault: TargetedFault) -> Result<()> {
         let nodes = self.nodes.clone();
-        // No quorum survives a disk that lies while other voters are away, so these faults take turns.
-        let takes_turn = fault.kind.group() == FaultGroup::Network || fault.kind.changes_files();
+        // No quorum survives a disk that lies while other voters are away, so these faults take turns. And a node that is cut off
+        // cannot tell the reset of its only proxied connection from a dead client.
+        let takes_turn = fault.kind.group() == FaultGroup::Network
+            || fault.kind.changes_files()
+            || fault.kind == FaultKind::ProxyReset;
         let _turn = if takes_turn { Some(nodes.network_turn.acquire().await?) } else { None };
         let from = self.journal.seconds();
         let done = self.do_it(fault).await;
@@ -94,7 +105,10 @@ impl Injector {
             FaultKind::Terminate => self.terminate(node).await,
             FaultKind::Upgrade => self.switch(node, Release::ThisHeldBack, Release::Previous).await,
             FaultKind::Rollback => self.switch(node, Release::Previous, Release::ThisHeldBack).await,
-            FaultKind::Pause => self.pause(node).await,
+            FaultKind::Pause => self.pause(node, processes::PAUSED).await,
+            FaultKind::Freeze => self.pause(node, processes::FROZEN).await,
+            FaultKind::ProxyReset => Ok(self.reset_proxy().await),
+            FaultKind::MoveClients => Ok(self.move_clients().await),
             FaultKind::EmptiedDisk => self.empty(node).await,
             FaultKind::ClockJump => self.jump(node, jump).await,
             FaultKind::FullDisk => self.break_disk(node, ShimFault::Full).await,

@@ -12,7 +12,8 @@ use crate::{
     shim::{Shim, ShimFault},
 };
 
-const PAUSED: Duration = Duration::from_secs(6);
+pub(super) const PAUSED: Duration = Duration::from_secs(6);
+pub(super) const FROZEN: Duration = Duration::from_secs(22);
 const AWAY: Duration = Duration::from_millis(500);
 /// How long a clock stays wrong.
 const JUMPED: Duration = Duration::from_secs(6);
@@ -52,10 +53,10 @@ impl Injector {
         Ok(Injection { target: name(node), evidence: Some("stopped with SIGTERM, and ready again".into()) })
     }
 
-    pub(super) async fn pause(&mut self, node: usize) -> Result<Injection> {
+    pub(super) async fn pause(&mut self, node: usize, length: Duration) -> Result<Injection> {
         let process = &self.nodes.all[node];
         process.signal(Signal::STOP)?;
-        sleep(PAUSED).await;
+        sleep(length).await;
         let was_paused = process.is_paused();
         process.signal(Signal::CONT)?;
         self.nodes.ready(node).await?;

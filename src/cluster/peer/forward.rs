@@ -162,7 +162,7 @@ mod tests {
 
     #[test]
     fn writes_of_connected_clients_are_never_forwarded() {
-        let client = ClientId::connection(1, ([10, 0, 0, 1], 80).into());
+        let client = ClientId::connection(roster_model::NodeId(1), 0, 1, ([10, 0, 0, 1], 80).into());
         let what = WriteOperation::Deregister;
         let write = encode_write(&Write { client, service: service(), what, by: None }, SteadyTime(5)..SteadyTime(7));
         assert!(decode_write(write).is_err());

@@ -130,7 +130,7 @@ fn weight(message: &Message) -> usize {
                 (heartbeat.missed.len() + heartbeat.lacks.len() + heartbeat.known.len()) * SMALL
             }
             Message::HealthStatuses(statuses) => statuses.len() * 4 * SMALL,
-            Message::SyncTaken { .. } | Message::LeaveTaken => 0,
+            Message::SyncTaken { .. } | Message::ConnectionBroke(_) | Message::LeaveTaken => 0,
         }
 }
 

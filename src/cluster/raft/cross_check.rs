@@ -122,6 +122,12 @@ impl Group {
                 }
             }
         }
+        // A node that was removed from the members is not asked again, unless it is a seed.
+        foreign.retain(|address| {
+            self.bootstrap.seeds.contains(address)
+                || members.nodes().any(|(_, member)| member.address == *address)
+                || answers.iter().any(|other| other.address == *address)
+        });
         let own = members.nodes().filter(|(_, member)| !foreign.contains(&member.address)).count();
         // `peers` names all nodes of a cluster. `join` only names some that were members once, so these count only if they object.
         let counts = |seed: &CompactString| self.bootstrap.is_initial_member || foreign.contains(seed);

@@ -27,6 +27,8 @@ const PAUSE: Duration = Duration::from_millis(100);
 #[derive(Clone, Default, PartialEq, Eq)]
 struct Availability {
     is_catching_up: bool,
+    /// Whether it waits to become a member, and finds no leader. It serves ephemeral instances meanwhile.
+    is_stalled: bool,
     /// Why the data cannot be trusted, however long a caller waits.
     refusal: Option<Arc<str>>,
 }
@@ -82,7 +84,7 @@ impl Recovery {
 
 impl Group {
     pub(super) fn set_recovering(&self, recovering: bool) {
-        self.change_availability(|now| now.is_catching_up = recovering);
+        self.change_availability(|now| (now.is_catching_up, now.is_stalled) = (recovering, false));
     }
 
     /// Makes this node refuse reads and writes of persistent data with this reason, or ends that.
@@ -116,9 +118,10 @@ impl Group {
             let before = now.clone();
             change(now);
             if *now != before {
+                let stalled = now.is_stalled.then(|| "it is not a member yet, and finds no leader".into());
                 feed_node(
                     &self.runtime,
-                    now.refusal.clone().map_or(Input::Recovering(now.is_catching_up), Input::Unavailable),
+                    now.refusal.clone().or(stalled).map_or(Input::Recovering(now.is_catching_up), Input::Unavailable),
                 );
             }
             *now != before
@@ -128,11 +131,16 @@ impl Group {
     /// Asks the leader which log entry is committed, and applies everything up to it. Never returns.
     pub(super) async fn recover(&self) {
         let mut committed = None;
+        let mut led_at = Instant::now();
         loop {
             if let Ok(read) = self.read_index().await {
                 committed.get_or_insert(read);
+                led_at = Instant::now();
                 self.recovery.found_leader();
-            } else if self.is_receiving_first_data() || self.is_joining() {
+            } else if self.is_receiving_first_data() {
+                led_at = Instant::now();
+                self.recovery.found_leader();
+            } else if self.is_joining() {
                 self.recovery.found_leader();
             }
             let caught_up = async {
@@ -161,7 +169,8 @@ impl Group {
                     tracing::warn!("{problem}");
                 }
             }
-            self.set_recovering(has_leader);
+            let is_stalled = has_leader && led_at.elapsed() >= self.settings.recovery && self.is_joining();
+            self.change_availability(|now| (now.is_catching_up, now.is_stalled) = (has_leader, is_stalled));
         }
     }
 

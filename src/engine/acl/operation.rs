@@ -220,6 +220,8 @@ operations! {
     SetLogLevel "setLogLevel" Admin, Audited;
     /// Returns the configuration of the server.
     GetServerState "getServerState" Nothing;
+    /// Says that this server has none of the AI registries of Nacos 3.
+    GetAiCapabilities "getAiCapabilities" Nothing;
     /// Returns the announcement that the console shows.
     GetAnnouncement "getAnnouncement" Nothing;
     /// Returns the guide that the console shows when it is disabled. It is empty.

@@ -93,7 +93,13 @@ impl Side {
             metadata: 64 << 10,
         });
         let members = members(&[OTHER, THIRD]);
-        Self { registry, distro: Distro::new(OWN), members, now: Tick(1_000), given: HybridTime(1_000_000) }
+        Self {
+            registry,
+            distro: Distro::new(OWN, LeaseSettings::DEFAULT),
+            members,
+            now: Tick(1_000),
+            given: HybridTime(1_000_000),
+        }
     }
 
     /// Both others are linked and have been told that there is nothing.
@@ -276,7 +282,7 @@ impl Side {
         while let Some(due) = self.next_due().filter(|due| *due <= end) {
             self.now = self.now.max(due);
             for due in self.expire() {
-                if let LeaseAction::Gone(id) = &due {
+                if let LeaseAction::Gone(id, _) = &due {
                     self.change(|registry| registry.disconnect(&id.client));
                 }
                 found.push((self.now.since(began), due));
@@ -472,11 +478,11 @@ fn a_grave_is_kept_until_all_know_it() {
 #[test]
 fn graves_are_bounded_and_a_node_alone_needs_none() {
     let mut side = Side::new();
-    (side.distro, side.members) = (Distro::new(OWN), members(&[]));
+    (side.distro, side.members) = (Distro::new(OWN, LeaseSettings::DEFAULT), members(&[]));
     side.publish("a", instances([1]));
     side.disconnect("a");
     assert_eq!(side.counts().records, 0, "there is nobody to bring it back");
-    (side.distro, side.members) = (Distro::new(OWN), members(&[OTHER, THIRD]));
+    (side.distro, side.members) = (Distro::new(OWN, LeaseSettings::DEFAULT), members(&[OTHER, THIRD]));
     let gone = told("", 1, OTHER, 0);
     for grave in 0..=limits::TOMBSTONES {
         let client = ClientId::from(compact_str::format_compact!("g{grave:06}").as_str());

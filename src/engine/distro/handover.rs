@@ -12,7 +12,7 @@ use std::{
     iter,
 };
 
-use roster_model::{Cause, ClientId, Incarnation, Instance, PublicationId, SteadyTime, Tick, limits};
+use roster_model::{Cause, ClientId, CloseReason, Incarnation, Instance, PublicationId, SteadyTime, Tick, limits};
 
 use crate::{
     distro::{Distro, Tombstone, ownership::Lease, record::RecordNo},
@@ -20,14 +20,24 @@ use crate::{
     registry::{Publisher, Registry, ServiceNo},
 };
 
+/// Why and for how long the publications of a client stay after its connection has ended.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ClientHold {
+    /// The earliest time at which the client may have connected elsewhere.
+    pub(crate) since: SteadyTime,
+    /// The end of the lease.
+    pub(crate) until: Tick,
+    /// Why the connection ended. None if this node was paused.
+    pub(crate) closed: Option<CloseReason>,
+}
+
 /// A client whose publications this node gives up.
 #[derive(Debug)]
 pub(super) struct DetachingClient {
     client: ClientId,
     /// The last service that is done.
     after: Option<ServiceNo>,
-    owner: Incarnation,
-    lease_end: Tick,
+    hold: ClientHold,
 }
 
 impl Distro {
@@ -37,16 +47,14 @@ impl Distro {
         *served = at.max(*served);
     }
 
-    /// Gives up the publications of a client whose connection ended in a pause that began at `paused`. They stay until
-    /// `lease_end`, as if this node had died.
-    pub(crate) fn detach(&mut self, client: ClientId, paused: SteadyTime, lease_end: Tick) {
-        let owner = Incarnation::detached(self.this.node, paused);
-        self.detaching.push_back(DetachingClient { client, after: None, owner, lease_end });
+    /// Gives up the publications of a client whose connection has ended. They get a lease, as if this node had died.
+    pub(crate) fn detach(&mut self, client: ClientId, hold: ClientHold) {
+        self.detaching.push_back(DetachingClient { client, after: None, hold });
     }
 
     pub(super) fn detach_some(&mut self, now: Tick, registry: &Registry, members: &mut Members) {
         for _ in 0..limits::EXPIRED_PER_POLL {
-            let Some(DetachingClient { client, after, owner, lease_end }) = self.detaching.front_mut() else { return };
+            let Some(DetachingClient { client, after, hold }) = self.detaching.front_mut() else { return };
             let client = registry.client_no(client);
             *after = client.and_then(|client| registry.next_published(client, *after));
             let Some(number) = after.zip(client).and_then(|location| self.records.at(location)) else {
@@ -54,9 +62,15 @@ impl Distro {
                 continue;
             };
             let record = self.records.get(number);
-            self.records.put(&record.id.clone(), record.location, record.version(), *owner, record.hash());
-            self.orphans.add(number, Lease::default(), *lease_end);
-            members.mark(now, number);
+            let (hold, owner) = (*hold, Incarnation::detached(self.this.node, hold.since));
+            self.records.put(&record.id.clone(), record.location, record.version(), owner, record.hash());
+            self.orphans.add(number, Lease::new(hold.closed), hold.until.max(now));
+            self.note_lease(now, number);
+            // After a pause that was longer than the lease, the others may have forgotten it, and must not list it again. This node
+            // keeps it only until it has caught up with them.
+            if hold.until > now || hold.closed.is_some() {
+                members.mark(now, number);
+            }
         }
     }
 
@@ -86,10 +100,7 @@ impl Distro {
         if self.successor(number).is_some_and(|successor| self.records.get(successor).owner() == self.this) {
             // A member may get this only when the successor has ended too.
             let cause = self.tombstones.get_mut(number).and_then(|tombstone| tombstone.cause.as_mut());
-            cause
-                .filter(|cause| matches!(cause, Cause::LeaseOver(_)))
-                .into_iter()
-                .for_each(|cause| *cause = Cause::Replaced);
+            cause.filter(|cause| cause.is_lease_over()).into_iter().for_each(|cause| *cause = Cause::Replaced);
             members.mark(now, number);
         }
     }
@@ -144,7 +155,7 @@ impl Distro {
             let is_lost =
                 is_orphan || (!other.client.id.is_address() && members.out_of_touch().any(|life| life == owner));
             let is_covered = other.instances().iter().all(|instance| addresses.contains(&instance.address()));
-            let served = owner.paused_at().or_else(|| self.served.get(&owner).copied());
+            let served = owner.detached_since().or_else(|| self.served.get(&owner).copied());
             let were_both_connected = served.is_some_and(|served| served > connected);
             let is_same_client = other.client.attributes() == own.client.attributes() && !were_both_connected;
             if is_lost && is_covered && is_same_client && other.order() < own.order() {

@@ -9,7 +9,8 @@
 //! call is bounded.
 //!
 //! `progress.rs` has the delayed sync tasks for each member, and `responsible_node.rs` hashes HTTP clients to their owners.
-//! `sync.rs` builds the messages, `verify.rs` is anti-entropy, `ownership.rs` has leases and takeover, `handover.rs` the rules
+//! `sync.rs` builds the messages, `verify.rs` is anti-entropy, `ownership.rs` has leases and takeover, `lease.rs` their lengths,
+//! `handover.rs` the rules
 //! for clients that move, and `journal.rs` selects what is persisted.
 
 mod digest;
@@ -18,6 +19,7 @@ mod distro_test;
 mod handover;
 mod hash_index;
 mod journal;
+mod lease;
 mod ownership;
 #[cfg(test)]
 mod ownership_test;
@@ -34,12 +36,16 @@ use std::{
     sync::Arc,
 };
 
+pub(crate) use handover::ClientHold;
 use handover::DetachingClient;
 pub use journal::JournalBatch;
-pub(crate) use ownership::{LONGEST_LEASE_MILLIS, LeaseAction, lease};
-use ownership::{Lease, remaining_lease};
+pub use lease::{LeaseSettings, SdkLeases};
+use ownership::Lease;
+pub(crate) use ownership::LeaseAction;
 use record::{Location, RecordNo, RecordTable};
-use roster_model::{Cause, ClientId, Incarnation, PublicationId, PublicationState, SteadyTime, Tick, Version, limits};
+use roster_model::{
+    Cause, ClientId, Incarnation, Millis, PublicationId, PublicationState, SteadyTime, Tick, Version, limits,
+};
 
 use crate::{membership::Members, registry::Registry, task::DelayedTasks};
 
@@ -106,6 +112,9 @@ impl From<Cause> for Tombstone {
 #[derive(Debug)]
 pub(crate) struct Distro {
     this: Incarnation,
+    pub(crate) leases: LeaseSettings,
+    /// The leases that began since the node last took them for the flight recorder, each with its length and its cause.
+    pub(crate) begun_leases: Vec<(Location, Millis, Cause)>,
     records: RecordTable,
     /// Publications without a living owner, due at the end of their lease.
     orphans: DelayedTasks<RecordNo, Lease>,
@@ -135,9 +144,11 @@ fn shared_id((service, client): Location, registry: &Registry) -> PublicationId 
 
 impl Distro {
     /// Knows of no publication yet.
-    pub(crate) fn new(this: Incarnation) -> Self {
+    pub(crate) fn new(this: Incarnation, leases: LeaseSettings) -> Self {
         Self {
             this,
+            leases,
+            begun_leases: Vec::new(),
             records: RecordTable::default(),
             orphans: DelayedTasks::default(),
             tombstones: DelayedTasks::default(),
@@ -290,12 +301,17 @@ impl Distro {
             );
             self.tombstones.remove(number);
             // Later news of a client never shorten its lease.
-            let mut lease_end = now + remaining_lease(state);
+            let mut lease_end = now + self.remaining_lease(state);
             if let Some(known) = self.orphans.due(number) {
                 lease_end = lease_end.max(known);
                 self.orphans.remove(number);
             }
             self.settle(now, number, members.cluster(), |_, _| Some(lease_end));
+            if let Some(Cause::ReconnectLeaseOver(reason)) = state.ended
+                && let Some(lease) = self.orphans.get_mut(number)
+            {
+                lease.closed = Some(reason);
+            }
             Some(number)
         } else {
             let tombstone = Tombstone { cause: state.ended.clone(), successor: state.successor.clone() };

@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use roster_model::{Attributes, Cause, Millis, PublicationId, PublicationState, Tick, Version, limits};
+use roster_model::{
+    Attributes, Cause, CloseReason, Incarnation, Millis, PublicationId, PublicationState, Tick, Version, limits,
+};
 use roster_wire::peer::Phase;
 
 use crate::{
@@ -14,52 +16,51 @@ use crate::{
     registry::Registry,
 };
 
-/// How long each SDK may take to notice that its node is gone, to reconnect and to register again, in milliseconds with room to
-/// spare.
-const LEASE_BY_AGENT: [(&str, Millis); 4] = [
-    ("Nacos-Java-Client", 15_000),
-    ("Nacos-Go-Client", 15_000),
-    ("Nacos-CSharp-Client", 15_000),
-    ("Nacos-Rust-Client", 20_000),
-];
-
-/// The lease of Python clients, which register again every 30 s, and of unknown ones.
-pub(crate) const LONGEST_LEASE_MILLIS: Millis = 35_000;
-
-/// The remaining time of a tombstone when no journal has the publication any more.
-pub(super) const OLD_GRAVE: Millis = limits::TOMBSTONE_MILLIS - 2 * LONGEST_LEASE_MILLIS;
-
-/// No node and no journal has a removed publication any more when all members have heard each other for so long since.
-const SETTLED_MILLIS: Millis = 2 * LONGEST_LEASE_MILLIS + 2 * limits::VERIFY_MILLIS;
-
-/// How long the publications of a client stay after their owner is gone.
-pub(crate) fn lease(client: &Attributes) -> Millis {
-    let of = |(agent, lease): (&str, Millis)| client.agent.starts_with(agent).then_some(lease);
-    LEASE_BY_AGENT.into_iter().find_map(of).unwrap_or(LONGEST_LEASE_MILLIS)
-}
-
-/// What is left of the lease of a state. All of it, if it has not begun.
-pub(super) fn remaining_lease(state: &PublicationState) -> Millis {
-    lease(&state.attributes).min(state.lease.unwrap_or(Millis::MAX))
-}
-
 /// The lease of a publication without a living owner.
 #[derive(Debug, Default)]
 pub(super) struct Lease {
     /// By how much it was extended, because the client may be at a member that this node does not hear.
     extended: Millis,
+    /// Why the connection of its client ended. None if its node was lost.
+    pub(super) closed: Option<CloseReason>,
+}
+
+impl Lease {
+    pub(super) fn new(closed: Option<CloseReason>) -> Self {
+        Self { extended: 0, closed }
+    }
+
+    /// Why the publication ends with this lease.
+    pub(super) fn cause(&self, owner: Incarnation) -> Cause {
+        self.closed.map_or(Cause::LeaseOver(owner.node), Cause::ReconnectLeaseOver)
+    }
 }
 
 /// What the caller of [`Distro::expire`] must do.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum LeaseAction {
     /// Remove a copy from the registry. Its lease is over.
-    Gone(PublicationId),
+    Gone(PublicationId, Cause),
     /// Expect the heartbeats of a publication, which this node owns now.
     TakenOver(Location),
 }
 
 impl Distro {
+    /// How long the publications of a client stay after their owner is gone.
+    pub(crate) fn node_lease(&self, client: &Attributes) -> Millis {
+        self.leases.node.of(client.sdk())
+    }
+
+    /// What is left of the lease of a state. All of it, if it has not begun.
+    pub(super) fn remaining_lease(&self, state: &PublicationState) -> Millis {
+        self.node_lease(&state.attributes).min(state.lease.unwrap_or(Millis::MAX))
+    }
+
+    /// For how long after its removal a publication may still be restored from a journal: a lease, its extension, and the delays.
+    pub(super) fn journal_horizon(&self) -> Millis {
+        2 * self.leases.node.longest() + 2 * limits::VERIFY_MILLIS
+    }
+
     /// Follows what happened to members. Looks at some publications of other nodes now, and at the rest with the next calls of
     /// [`Distro::expire`]. Returns the cluster as it was, if it changed.
     pub(crate) fn follow(&mut self, now: Tick, registry: &Registry, members: &mut Members) -> Option<Arc<Cluster>> {
@@ -74,7 +75,7 @@ impl Distro {
                 }
                 // All leases are over.
                 Transition::GivenUp(life) => {
-                    self.ended.insert(life, Tick(now.0.saturating_sub(LONGEST_LEASE_MILLIS)));
+                    self.ended.insert(life, Tick(now.0.saturating_sub(self.leases.node.longest())));
                 }
             }
         }
@@ -92,20 +93,34 @@ impl Distro {
         let Some(from) = self.unsettled else { return };
         let (some, next) = self.records.stretch(from);
         for number in some {
+            let had_lease = self.orphans.get(number).is_some();
             self.settle(now, number, cluster, |distro, record| {
                 let (_, client) = record.location.filter(|_| distro.orphans.get(number).is_none())?;
-                let lease = lease(registry.client(client).attributes());
+                let lease = distro.node_lease(registry.client(client).attributes());
                 #[cfg(feature = "failpoints")]
                 let lease = if crate::failpoints::Bug::ForgetLease.is_planted() { 0 } else { lease };
                 let ended = distro.ended.get(&record.owner()).copied().unwrap_or(now);
                 Some(now.max(ended + lease))
             });
+            if !had_lease {
+                self.note_lease(now, number);
+            }
         }
         self.unsettled = next;
         if next.is_none() {
             let records = &self.records;
             self.ended.retain(|life, _| records.holdings(*life).is_some());
             self.served.retain(|life, _| records.holdings(*life).is_some());
+        }
+    }
+
+    /// Notes the lease of a publication for the flight recorder, if it has one.
+    pub(super) fn note_lease(&mut self, now: Tick, number: RecordNo) {
+        let record = self.records.get(number);
+        if let Some((location, lease)) = record.location.zip(self.orphans.get(number))
+            && let Some(end) = self.orphans.due(number).filter(|end| *end > now)
+        {
+            self.begun_leases.push((location, end.since(now), lease.cause(record.owner())));
         }
     }
 
@@ -143,10 +158,10 @@ impl Distro {
     /// when the client was connected. The others may have begun the lease earlier, when they had lost the node for a while.
     pub(crate) fn renew_lease(&mut self, now: Tick, state: &PublicationState) {
         let Some(number) = self.records.find(&state.id) else { return };
-        let end = now + remaining_lease(state);
+        let end = now + self.remaining_lease(state);
         if self.orphans.due(number).is_some_and(|due| due < end) {
-            self.orphans.remove(number);
-            self.orphans.add(number, Lease::default(), end);
+            let closed = self.orphans.remove(number).and_then(|lease| lease.closed);
+            self.orphans.add(number, Lease::new(closed), end);
             self.records.dirty.mark(number);
         }
     }
@@ -200,20 +215,22 @@ impl Distro {
             due.extend(self.review(now, number, (registry, members), &mut next));
         }
         for _ in 0..limits::EXPIRED_PER_POLL {
-            let Some((number, Lease { extended })) = self.orphans.pop_due(now) else { break };
+            let Some((number, mut lease)) = self.orphans.pop_due(now) else { break };
             let record = self.records.get(number);
             let owner = record.owner();
             // Its owner may be back, and not settled yet.
             let Some(location) = record.location.filter(|_| !members.cluster().is_alive(owner)) else { continue };
-            let lease = lease(registry.client(location.1).attributes());
-            if extended < lease && members.may_have_successor(now, owner, lease) {
-                let extended = extended + limits::REPAIR_MILLIS;
-                self.orphans.add(number, Lease { extended }, now + limits::REPAIR_MILLIS);
+            let leases = if lease.closed.is_some() { &self.leases.reconnect } else { &self.leases.node };
+            let length = leases.of(registry.client(location.1).attributes().sdk());
+            if lease.extended < length && members.may_have_successor(now, owner, length) {
+                lease.extended += limits::REPAIR_MILLIS;
+                self.orphans.add(number, lease, now + limits::REPAIR_MILLIS);
             } else if may_go(location) {
                 self.counts.leases_over += 1;
-                due.push(LeaseAction::Gone(self.end_lease(now, number, Cause::LeaseOver(owner.node).into(), members)));
+                let cause = lease.cause(owner);
+                due.push(LeaseAction::Gone(self.end_lease(now, number, cause.clone().into(), members), cause));
             } else {
-                self.orphans.add(number, Lease { extended }, now + limits::SELF_PRESERVATION_RETRY_MILLIS);
+                self.orphans.add(number, lease, now + limits::SELF_PRESERVATION_RETRY_MILLIS);
             }
         }
         self.forget_some(now, members);
@@ -224,7 +241,7 @@ impl Distro {
     pub(super) fn next_forgotten(&self) -> Option<Tick> {
         let latest = self.tombstones.next_due()?;
         let buried = Tick(latest.0 - limits::TOMBSTONE_MILLIS);
-        Some(latest.min(buried.max(self.troubled) + SETTLED_MILLIS))
+        Some(latest.min(buried.max(self.troubled) + self.journal_horizon()))
     }
 
     fn forget_some(&mut self, now: Tick, members: &mut Members) {

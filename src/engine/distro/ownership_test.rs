@@ -15,11 +15,11 @@ use crate::membership::Transition;
 fn leases_are_as_long_as_each_sdk_needs() {
     let mut side = Side::linked();
     let agents = [
-        ("java", "Nacos-Java-Client:v2.5.1", 15_000),
-        ("go", "Nacos-Go-Client:v2.3.5", 15_000),
-        ("csharp", "Nacos-CSharp-Client:v1.3.10", 15_000),
-        ("rust", "Nacos-Rust-Client:0.8.3", 20_000),
-        ("python", "Nacos-Python-Client:3.2.0", 35_000),
+        ("java", "Nacos-Java-Client:v2.5.1", 30_000),
+        ("go", "Nacos-Go-Client:v2.3.5", 20_000),
+        ("csharp", "Nacos-CSharp-Client:v1.3.10", 35_000),
+        ("rust", "Nacos-Rust-Client:0.8.3", 40_000),
+        ("python", "Nacos-Python-Client:3.2.0", 55_000),
         ("none", "", 35_000),
     ];
     for (id, agent, _) in agents {
@@ -32,7 +32,7 @@ fn leases_are_as_long_as_each_sdk_needs() {
     let over: BTreeMap<String, Millis> = over
         .into_iter()
         .map(|(after, due)| match due {
-            LeaseAction::Gone(id) => (id.client.to_string(), after),
+            LeaseAction::Gone(id, _) => (id.client.to_string(), after),
             other => panic!("{other:?}"),
         })
         .collect();
@@ -50,7 +50,11 @@ fn a_lease_ends_once_and_not_at_all_for_who_returns() {
     side.expire_until(began + 20_000);
     side.note(Transition::Confirmed(OTHER));
     let over = side.expire_until(began + 90_000);
-    assert_eq!(over, [(15_000, LeaseAction::Gone(of("a")))], "it runs from when it began to leave");
+    assert_eq!(
+        over,
+        [(15_000, LeaseAction::Gone(of("a"), Cause::LeaseOver(OTHER.node)))],
+        "it runs from when it began to leave"
+    );
 
     side.learn(&told("a", 6, OTHER, 1));
     side.note(Transition::Confirmed(OTHER));
@@ -59,7 +63,11 @@ fn a_lease_ends_once_and_not_at_all_for_who_returns() {
     assert_eq!((side.counts().orphans, side.expire_until(side.now + 90_000)), (0, vec![]));
 
     side.note(Transition::GivenUp(OTHER));
-    assert_eq!(side.expire_until(side.now + 1), [(0, LeaseAction::Gone(of("a")))], "they had three minutes");
+    assert_eq!(
+        side.expire_until(side.now + 1),
+        [(0, LeaseAction::Gone(of("a"), Cause::LeaseOver(OTHER.node)))],
+        "they had three minutes"
+    );
 }
 
 #[test]
@@ -74,7 +82,10 @@ fn a_lease_is_passed_on_with_what_is_left_of_it() {
         _ => None,
     });
     assert_eq!(passed, Some(Some(3_000)));
-    assert_eq!(side.expire_until(side.now + 9_000), [(3_000, LeaseAction::Gone(of("a")))]);
+    assert_eq!(
+        side.expire_until(side.now + 9_000),
+        [(3_000, LeaseAction::Gone(of("a"), Cause::LeaseOver(roster_model::NodeId(9))))]
+    );
 }
 
 #[test]
@@ -87,7 +98,10 @@ fn a_node_that_slept_gives_orphans_that_time_back() {
     assert_eq!(late, 59_500, "a heartbeat was due so long ago");
     side.members.overslept(side.now, late);
     side.distro.overslept(side.now, late);
-    assert_eq!(side.expire_until(side.now + 9_000), [(3_500, LeaseAction::Gone(of("a")))]);
+    assert_eq!(
+        side.expire_until(side.now + 9_000),
+        [(3_500, LeaseAction::Gone(of("a"), Cause::LeaseOver(roster_model::NodeId(9))))]
+    );
 }
 
 /// A client known by its address that this node, or the member with the index, is responsible for while all are up.

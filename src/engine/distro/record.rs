@@ -50,10 +50,11 @@ impl PublicationRecord {
 }
 
 /// What one life of a node owns.
-#[derive(Debug, Default, PartialEq)]
+#[derive(Debug, PartialEq)]
 pub(super) struct OwnedRecords {
     /// The sums of the hashes that are known.
-    pub(super) table: DigestTable,
+    /// None for a detached owner: there may be many of them, and they send no digests.
+    table: Option<DigestTable>,
     /// Publications.
     pub(super) count: usize,
 }
@@ -63,7 +64,8 @@ type Owners = BTreeMap<Arc<Incarnation>, OwnedRecords>;
 
 fn add(owners: &mut Owners, record: &PublicationRecord) {
     if record.location.is_some() {
-        owners.entry(record.owner.clone()).or_default().count += 1;
+        let new = || OwnedRecords { table: (!record.owner.is_detached()).then(DigestTable::default), count: 0 };
+        owners.entry(record.owner.clone()).or_insert_with(new).count += 1;
     }
 }
 
@@ -83,8 +85,10 @@ fn subtract(owners: &mut Owners, record: &PublicationRecord) {
 fn set_hash(owners: &mut Owners, record: &mut PublicationRecord, hash: Option<u64>) {
     let before = record.hash();
     record.hash = hash.unwrap_or_default();
-    if record.location.is_some() && before != hash {
-        let table = &mut owners.get_mut(&record.owner).expect("an owner has holdings").table;
+    if record.location.is_some()
+        && before != hash
+        && let Some(table) = &mut owners.get_mut(&record.owner).expect("an owner has holdings").table
+    {
         let bucket = bucket(&record.id);
         before.into_iter().for_each(|before| table.subtract(bucket, before));
         hash.into_iter().for_each(|hash| table.add(bucket, hash));
@@ -100,6 +104,8 @@ pub(super) struct RecordTable {
     /// Those that are not gone, by the hash of the location.
     by_location: HashIndex,
     owners: Owners,
+    /// Records with a location.
+    living: usize,
     /// Above all numbers that were ever used.
     end: RecordNo,
     /// Those that are to be written to disk.
@@ -113,7 +119,7 @@ impl RecordTable {
 
     /// Publications that are not gone.
     pub(super) fn living(&self) -> usize {
-        self.owners.values().map(|holdings| holdings.count).sum()
+        self.living
     }
 
     pub(super) fn find(&self, id: &PublicationId) -> Option<RecordNo> {
@@ -157,7 +163,7 @@ impl RecordTable {
     /// The sums of all that a life of a node owns.
     pub(super) fn buckets(&self, owner: Incarnation) -> &[Bucket] {
         const NOTHING: &[Bucket] = &[Bucket { count: 0, sum: 0 }; DIGEST_BUCKETS];
-        self.holdings(owner).map_or(NOTHING, |holdings| holdings.table.buckets())
+        self.holdings(owner).and_then(|holdings| holdings.table.as_ref()).map_or(NOTHING, DigestTable::buckets)
     }
 
     /// How many records of all owners are in one bucket. `in_bucket` looks at each of them.
@@ -195,6 +201,7 @@ impl RecordTable {
             subtract(&mut self.owners, record);
             let before = std::mem::replace(&mut record.location, location);
             record.owner = owner;
+            self.living = self.living + usize::from(location.is_some()) - usize::from(before.is_some());
             add(&mut self.owners, record);
             if before != location {
                 before.into_iter().for_each(|before| self.by_location.remove(hash_location(before), number));
@@ -232,6 +239,7 @@ impl RecordTable {
         let mut record = self.all.remove(number.0 as usize);
         set_hash(&mut self.owners, &mut record, None);
         subtract(&mut self.owners, &record);
+        self.living -= usize::from(record.location.is_some());
         record.location.into_iter().for_each(|location| self.by_location.remove(hash_location(location), number));
         self.by_id.remove(hash_id(&record.id), number);
         self.dirty.mark(number);
@@ -248,8 +256,11 @@ impl RecordTable {
                 record.id
             );
             add(&mut owners, record);
-            let held = owners.get_mut(&record.owner).zip(record.location.and(record.hash()));
-            held.into_iter().for_each(|(held, hash)| held.table.add(bucket(&record.id), hash));
+            let held = owners
+                .get_mut(&record.owner)
+                .and_then(|held| held.table.as_mut())
+                .zip(record.location.and(record.hash()));
+            held.into_iter().for_each(|(table, hash)| table.add(bucket(&record.id), hash));
         }
         assert_eq!(self.owners, owners, "what each owner has is counted");
         let found = (self.by_id.len(), self.by_location.len());

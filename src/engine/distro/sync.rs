@@ -6,7 +6,7 @@ use roster_model::{Cause, HybridTime, Incarnation, NodeId, PublicationId, Public
 use roster_wire::peer::{Digest, Message};
 
 use crate::{
-    distro::{Distro, digest, ownership::OLD_GRAVE, progress::Progress, record::RecordNo},
+    distro::{Distro, digest, progress::Progress, record::RecordNo},
     membership::{Member, Members},
     registry::Registry,
 };
@@ -47,7 +47,10 @@ impl Distro {
                 Some(owner) => record.owner().node == owner && record.version().heard >= scan.since,
                 None if record.location.is_some() => !reachable.contains(&record.owner()),
                 // The member may have kept the publication in its earlier life, but not for longer than this.
-                None => self.tombstones.due(number).is_some_and(|due| due > now + OLD_GRAVE),
+                None => self
+                    .tombstones
+                    .due(number)
+                    .is_some_and(|due| due + self.journal_horizon() > now + limits::TOMBSTONE_MILLIS),
             };
             if is_lacked {
                 progress.mark_at_once(now, number);
@@ -156,7 +159,10 @@ impl Distro {
             publication: record
                 .location
                 .and_then(|(service, client)| Some(registry.publisher(service, client)?.publication.clone())),
-            ended: self.tombstones.get(number).and_then(|tombstone| tombstone.cause.clone()),
+            ended: match self.tombstones.get(number) {
+                Some(tombstone) => tombstone.cause.clone(),
+                None => self.orphans.get(number).and_then(|lease| lease.closed).map(Cause::ReconnectLeaseOver),
+            },
             successor: self.successor(number).map(|successor| self.records.get(successor).id.client.clone()),
         }
     }

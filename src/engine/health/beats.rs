@@ -18,6 +18,8 @@ use crate::{
 /// What happens to a silent instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Silence {
+    /// It stays as it is for so many more milliseconds, because its heartbeat may be waiting for a silent member.
+    Held(Millis),
     /// It is shown as unhealthy until it beats.
     Unhealthy,
     /// It is deregistered.
@@ -45,6 +47,8 @@ struct BeatState {
     last: Tick,
     /// The epoch in which it was last registered here. None if it came from another node.
     registered: Option<u32>,
+    /// Whether its current silence was reported as [`Silence::Held`].
+    is_held: bool,
 }
 
 /// The heartbeats of a node.
@@ -56,6 +60,8 @@ pub(crate) struct Beats {
     awake: Tick,
     /// When it last looked for silent instances.
     looked: Tick,
+    /// When a member was last silent, and the lease of the instances that have not beaten since.
+    hold: (Tick, Millis),
     /// Counts the changes of the members.
     epoch: u32,
     counts: HealthCounts,
@@ -78,7 +84,7 @@ impl Beats {
         let key = (service, client);
         let due = deadline(&published(registry, key).instances()[0], now);
         let registered = self.beating.get(key).and_then(|beating| beating.registered);
-        self.beating.add(key, BeatState { last: now, registered }, due);
+        self.beating.add(key, BeatState { last: now, registered, is_held: false }, due);
     }
 
     /// The client has just registered an instance that is watched.
@@ -95,6 +101,12 @@ impl Beats {
     /// This node could not get heartbeats until now, so their absence says nothing.
     pub(crate) fn restart_timeouts(&mut self, now: Tick) {
         self.awake = now;
+    }
+
+    /// A member is silent. Java 1.4.8 sends each heartbeat to a random node, and waits 50 s for the answer before it tries
+    /// another. So instances with the default timeouts may be silent for `lease` milliseconds.
+    pub(crate) fn hold(&mut self, now: Tick, lease: Millis) {
+        self.hold = (now, lease);
     }
 
     /// Whether another node may have known a newer registration of an instance.
@@ -117,7 +129,7 @@ impl Beats {
     /// Notes a beat. Returns whether the instance is one that must beat.
     pub(crate) fn beat(&mut self, now: Tick, service: ServiceNo, client: ClientNo) -> bool {
         let beating = self.beating.get_mut((service, client));
-        beating.map(|beating| beating.last = now).is_some()
+        beating.map(|beating| (beating.last, beating.is_held) = (now, false)).is_some()
     }
 
     /// The instances that are silent at `now`, and for how long, after a look at `limits::SILENT_PER_POLL` at most. The caller carries out the
@@ -135,12 +147,23 @@ impl Beats {
         }
         self.looked = now;
         for _ in 0..limits::SILENT_PER_POLL {
-            let Some(((service, client), beating)) = self.beating.pop_due(now) else { break };
+            let Some(((service, client), mut beating)) = self.beating.pop_due(now) else { break };
             let publisher = published(registry, (service, client));
             let instance = &publisher.instances()[0];
             let last = beating.last.max(self.awake);
             let (unhealthy_after, removed_after) = patience(instance);
-            let due = if now.since(last) >= removed_after {
+            let (member_silent, lease) = self.hold;
+            let is_held = last <= member_silent
+                && (unhealthy_after..lease).contains(&now.since(last))
+                && instance.healthy
+                && !instance.has_own_timeouts();
+            let due = if is_held {
+                if !std::mem::replace(&mut beating.is_held, true) {
+                    silent.push((service, client, now.since(last), Silence::Held(lease - now.since(last))));
+                }
+                // Not later than the timeout of a heartbeat that arrives now.
+                (last + lease).min(now + unhealthy_after)
+            } else if now.since(last) >= removed_after {
                 if may_go(service) {
                     self.counts.removed += 1;
                     silent.push((service, client, now.since(last), Silence::Removed));
@@ -170,7 +193,7 @@ impl Beats {
         for (key, due) in self.beating.all() {
             let last = self.beating.get(key).map_or(self.awake, |beating| beating.last.max(self.awake));
             let counts = deadline(&published(registry, key).instances()[0], last);
-            // What was overdue at the last look is held back by self-preservation.
+            // What was overdue at the last look is held back by self-preservation or a lease.
             assert!(due <= counts || counts <= self.looked, "looked at by {counts:?}, not {due:?}");
         }
         self.beating.assert_invariants();

@@ -48,6 +48,7 @@ impl Scene {
         let silent = self.beats.poll(Tick(now), &self.registry, |_| true);
         for (service, client, _, outcome) in &silent {
             self.change(|registry| match outcome {
+                Silence::Held(_) => {}
                 Silence::Unhealthy => registry.set_healthy(*service, *client, false),
                 Silence::Removed => assert!(registry.deregister(*service, *client), "it was published"),
             });

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use compact_str::CompactString;
-use roster_model::{HybridTime, Incarnation, Millis, NodeId, Now, SteadyClock, Tick, limits};
+use roster_model::{HybridTime, Incarnation, Millis, NodeId, Now, SteadyClock, SteadyTime, Tick, limits};
 use roster_wire::peer::{Heartbeat, MemberGossip, MemberState, Message, Phase};
 
 use crate::{
@@ -68,6 +68,9 @@ pub struct Member {
     /// When it was last heard before a silence, or before this node did not run. None until it is heard again, and after its data
     /// was verified.
     stale_since: Option<Tick>,
+    /// When this node ran again after a pause. None once a heartbeat has come that the member sent after that. Until then its
+    /// messages may have waited in the socket, and say nothing of the present.
+    backlog_until: Option<SteadyTime>,
     /// The numbers of messages from it that are to be acknowledged once there is a stream to it.
     owed_acks: Vec<u64>,
     /// What it knows of the members that this node lacks.
@@ -87,7 +90,10 @@ impl Member {
 
     /// This node has all that the member owns.
     pub(crate) fn verify(&mut self, now: Tick) {
-        (self.has_all, self.stale_since) = (Some(now), None);
+        self.has_all = Some(now);
+        if self.backlog_until.is_none() {
+            self.stale_since = None;
+        }
     }
 
     /// Whether it is neither reached nor heard.
@@ -212,6 +218,15 @@ impl Members {
         self.all.iter().all(Member::is_in_touch)
     }
 
+    /// Whether a member that served neither answers nor refuses connections. Requests of clients may be waiting there.
+    pub(crate) fn has_silent_member(&self) -> bool {
+        self.all.iter().any(|member| {
+            member.missed_since.is_some()
+                && member.peer.phase == Phase::Serving
+                && member.progress.link != StreamState::Refused
+        })
+    }
+
     /// Whether all members serve and hear each other.
     pub(crate) fn is_whole(&self) -> bool {
         let is_well = |member: &Member| member.peer.phase == Phase::Serving && member.misses.is_empty();
@@ -295,6 +310,7 @@ impl Members {
         let before = member.peer.phase;
         let mut phase = before;
         if let Some(heartbeat) = heartbeat {
+            member.backlog_until.take_if(|resumed| heartbeat.steady + limits::STEADY_SKEW_MILLIS >= *resumed);
             let misses: BTreeSet<NodeId> = heartbeat.missed.iter().copied().collect();
             for node in misses.difference(&member.misses) {
                 member.progress.scan(Some(*node), recent(time.saturating_sub(heartbeat.stale_for)));
@@ -362,6 +378,7 @@ impl Members {
             member.stale_since = member.stale_since.or(member.heard);
             (member.heard, member.missed_since) = (member.heard.map(|_| now), None);
             member.misses.clear();
+            member.backlog_until = Some(self.clock.at(now));
             member.progress.overslept(now, by);
         }
     }

@@ -1,6 +1,6 @@
 //! What `roster explain` says about subscribers that are late.
 
-use roster_model::Attributes;
+use roster_model::{Attributes, CloseReason};
 
 use super::{nodes_test::*, *};
 

@@ -108,6 +108,7 @@ impl Node {
         let may_go = |service| preservation.allows(now.tick, service, registry.direct_instances(service), 1);
         for (service, client, silence, outcome) in self.beats.poll(now.tick, registry, may_go) {
             self.change(now, Cause::Silence(silence), |registry| match outcome {
+                Silence::Held(lease) => registry.trace_hold((service, client), lease, Cause::Silence(silence)),
                 Silence::Unhealthy => registry.set_healthy(service, client, false),
                 Silence::Removed => {
                     registry.deregister(service, client);

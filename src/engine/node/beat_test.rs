@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
-use roster_model::{Attributes, Instance, Published, ServiceKey};
+use roster_model::{Attributes, ClientId, CloseReason, Instance, Published, ServiceKey};
 
 use super::*;
 use crate::push::Push;

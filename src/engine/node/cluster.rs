@@ -4,8 +4,8 @@ use std::{ops::Range, sync::Arc};
 
 use compact_str::CompactString;
 use roster_model::{
-    Cause, ClockMerge, HybridClock, HybridTime, Incarnation, Millis, NodeId, Now, PublicationId, PublicationState,
-    SteadyTime, Tick, Version, limits,
+    ClockMerge, HybridClock, HybridTime, Incarnation, Millis, NodeId, Now, PublicationId, PublicationState, SteadyTime,
+    Tick, Version, limits,
 };
 use roster_wire::peer::{Message, Phase};
 
@@ -37,6 +37,7 @@ impl Node {
     /// Passes membership transitions on to Distro, and publishes them to readers.
     pub(super) fn follow_members(&mut self, now: Now) {
         let Some(before) = self.distro.follow(now.tick, &self.registry, &mut self.members) else { return };
+        self.trace_leases(now);
         self.probes.follow_members(now.tick, &before, self.members.cluster());
         if !before.owns_alike(self.members.cluster()) || self.members.cluster().has_regained_member(&before) {
             self.beats.doubt_all();
@@ -110,6 +111,7 @@ impl Node {
                 }
             }
             Message::Want { wanted } => self.distro.wanted(now.tick, &mut self.members, from.node, wanted),
+            Message::ConnectionBroke(client) => self.connection_broke(now, &client, false),
             Message::LeaveTaken => member.progress.knows_leaving = true,
             Message::HealthStatuses(told) => self.receive_statuses(now, from.node, &told),
         }
@@ -139,7 +141,7 @@ impl Node {
     }
 
     /// Queues a message for the next poll. Without a stream it is dropped, because all important messages are repeated.
-    fn queue_message(&mut self, to: NodeId, message: Message) {
+    pub(super) fn queue_message(&mut self, to: NodeId, message: Message) {
         if self.members.get_mut(to).is_some_and(|member| member.progress.is_linked()) {
             self.outputs.push(Output::Peer { to, message });
         }
@@ -234,6 +236,9 @@ impl Node {
         self.members.poll(now.tick);
         self.follow_members(now);
         self.end_loading(now);
+        if self.members.has_silent_member() {
+            self.beats.hold(now.tick, self.distro.leases.heartbeat);
+        }
         let (clock, preservation, registry) = (&mut self.clock, &mut self.preservation, &self.registry);
         let may_go = |(service, client)| {
             let count = registry.publisher(service, client).map_or(0, |publisher| publisher.instances().len());
@@ -242,13 +247,11 @@ impl Node {
         let this = self.members.cluster().this.node;
         // This node may not have heard the client that it takes over. If the client is silent, that shows soon.
         let next = |before: Version| before.heard(clock.lock().give(now, before.heard), this);
-        for due in self.distro.expire(now.tick, (registry, &mut self.members), may_go, next) {
+        let actions = self.distro.expire(now.tick, (registry, &mut self.members), may_go, next);
+        self.trace_leases(now);
+        for due in actions {
             match due {
-                LeaseAction::Gone(id) => {
-                    // A node alone remembers nothing that is gone. Only its own earlier life can have left leases.
-                    let cause = self.distro.ended(&id).cloned().unwrap_or(Cause::LeaseOver(this));
-                    self.remove_copy(now, &id, cause);
-                }
+                LeaseAction::Gone(id, cause) => self.remove_copy(now, &id, cause),
                 LeaseAction::TakenOver(location) => self.watch(now.tick, location),
             }
         }

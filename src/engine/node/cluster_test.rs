@@ -1,10 +1,10 @@
 //! A few nodes that hear each other at once: what one is told all know, and what becomes of it when one goes.
 
-use roster_model::{Published, limits};
-use roster_wire::peer::{MemberState, Message};
+use roster_model::{ClientId, CloseReason, Published, limits};
+use roster_wire::peer::{MemberState, Message, Phase};
 
 use super::*;
-use crate::node::nodes_test::{Nodes, SETTINGS, address, key, one};
+use crate::node::nodes_test::{LEASE, Nodes, SETTINGS, address, key, one};
 
 #[test]
 fn what_one_is_told_all_know_and_forget() {
@@ -171,7 +171,7 @@ fn what_a_node_alone_kept_is_shown_at_once_and_goes_with_its_lease() {
     assert_eq!(nodes.counts("s"), [2]);
     nodes.publish(0, "a-again", "s", 1);
     assert_eq!(nodes.counts("s"), [2], "the newer hides the older");
-    nodes.pass(crate::distro::LONGEST_LEASE_MILLIS + 1_000);
+    nodes.pass(LEASE + 1_000);
     assert_eq!(nodes.counts("s"), [1]);
 }
 
@@ -188,7 +188,7 @@ fn what_all_kept_is_there_after_all_restarted() {
     (0..3).for_each(|index| nodes.run(index));
     nodes.pass(1_000);
     assert_eq!(nodes.counts("s"), [8, 8, 8]);
-    nodes.pass(crate::distro::LONGEST_LEASE_MILLIS + 5_000);
+    nodes.pass(LEASE + 5_000);
     assert_eq!(nodes.counts("s"), [0, 0, 0], "nobody came back");
 }
 
@@ -243,7 +243,7 @@ fn what_a_node_kept_counts_when_it_is_the_first_of_all() {
     nodes.run(1);
     nodes.pass(1_000);
     assert_eq!(nodes.counts("s"), [1, 1], "and whoever comes later hears of it");
-    nodes.pass(crate::distro::LONGEST_LEASE_MILLIS);
+    nodes.pass(LEASE);
     assert_eq!(nodes.counts("s"), [0, 0]);
 }
 
@@ -276,7 +276,7 @@ fn self_preservation_holds_back_leases_that_end_together() {
     }
     nodes.pass(1_000);
     nodes.kill(0);
-    nodes.pass(crate::distro::LONGEST_LEASE_MILLIS + 5_000);
+    nodes.pass(LEASE + 5_000);
     assert_eq!(nodes.counts("s"), [7, 7], "three of ten may go");
     assert!(nodes.stats(1).held_back >= 7);
     nodes.pass(limits::SELF_PRESERVATION_MILLIS - 10_000);
@@ -426,7 +426,7 @@ fn cut_off_with_a_client() -> (Nodes, usize) {
     nodes.pass(1_000);
     let owner = (0..3).find(|index| !nodes.owned(*index).is_empty()).expect("one owns it");
     (1..3).for_each(|other| nodes.cut(owner, (owner + other) % 3));
-    for _ in 0..9 {
+    for _ in 0..16 {
         nodes.pass(5_000);
         nodes.handle(owner, Input::write(ClientId::address("10.0.0.1", 1), key("s"), WriteOperation::Beat(None)));
     }
@@ -462,9 +462,9 @@ fn a_removal_is_forgotten_early_only_if_all_members_hear_each_other() {
     nodes.cut(0, 2);
     nodes.handle(0, Input::Disconnect("a".into(), CloseReason::TransportEnded));
     let tombstones = |nodes: &Nodes| nodes.sum(|counts| counts.tombstones as u64);
-    nodes.pass(100_000);
+    nodes.pass(140_000);
     nodes.mend();
-    nodes.pass(70_000);
+    nodes.pass(110_000);
     assert_eq!(tombstones(&nodes), 3);
     nodes.pass(30_000);
     assert_eq!(tombstones(&nodes), 0);

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
-use roster_model::{Attributes, ChangedBy, Config, ConfigKey, ConfigOperation, Proposal};
+use roster_model::{Attributes, ChangedBy, ClientId, CloseReason, Config, ConfigKey, ConfigOperation, Proposal};
 
 use super::*;
 use crate::{

@@ -1,7 +1,8 @@
 //! Drained instances: who sees them, and who has acknowledged that they are gone.
 
 use roster_model::{
-    Address, Attributes, Instance, MetadataOperation, PersistentOperation, Proposal, Published, ServiceKey,
+    Address, Attributes, ClientId, CloseReason, Instance, MetadataOperation, PersistentOperation, Proposal, Published,
+    ServiceKey,
 };
 
 use super::*;

@@ -7,8 +7,8 @@ use std::{
 
 use proptest::prelude::*;
 use roster_model::{
-    Attributes, CommittedChange, CommittedValue, Instance, NamePattern, Permission, Published, RegistryError, Resource,
-    ResourceKind, RoleMember, ServiceKey, User, limits,
+    Attributes, ClientId, CloseReason, CommittedChange, CommittedValue, Instance, NamePattern, Permission, Published,
+    RegistryError, Resource, ResourceKind, RoleMember, ServiceKey, User, limits,
 };
 
 use super::*;

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
+use roster_model::{ClientId, CloseReason};
 
 use super::*;
 #[path = "../../../tests/sim/watched.rs"]

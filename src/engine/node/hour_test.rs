@@ -1,6 +1,6 @@
 //! An hour of heartbeats in simulated time: whatever the node keeps, it keeps as much of it in the end as in the beginning.
 
-use roster_model::{Attributes, Instance, ServiceKey};
+use roster_model::{Attributes, ClientId, Instance, ServiceKey};
 
 use super::*;
 

@@ -4,8 +4,9 @@ use std::{net::IpAddr, ops::Range, sync::Arc};
 
 use compact_str::CompactString;
 use roster_model::{
-    Attributes, ClientId, CloseReason, CommittedChange, ConfigKey, HybridTime, Incarnation, Millis, NamePattern,
-    ProbeResult, Proposal, PublicationId, PublicationState, ServiceKey, SteadyTime, Switch, Tick, WatchedName,
+    Attributes, ClientId, CloseReason, CommittedChange, ConfigKey, HybridTime, Incarnation, Instance, Millis,
+    NamePattern, ProbeResult, Proposal, PublicationId, PublicationState, ServiceKey, SteadyTime, Switch, Tick,
+    WatchedName,
 };
 use roster_wire::peer::{JournalTime, Message};
 
@@ -31,6 +32,8 @@ pub enum Input {
     DetectionAnswered { client: ClientId, sent: Tick },
     /// A registration, heartbeat or deregistration.
     Write(Write),
+    /// A client deregisters an instance that its connection does not publish. It may be held from the connection before.
+    DeregisterHeld { client: ClientId, service: ServiceKey, instance: Box<Instance> },
     /// A client subscribes to a service, and asks for its list.
     Subscribe {
         client: ClientId,

@@ -1,10 +1,10 @@
 //! Startup: before it serves, a node loads the data of the other members and replays its journal.
 
-use roster_model::{Cause, Millis, Now, PublicationState, SteadyTime, Tick, limits};
+use roster_model::{Millis, Now, PublicationState, SteadyTime, Tick, limits};
 use roster_wire::peer::{JournalTime, Phase};
 
 use crate::{
-    distro::{JournalBatch, StateComparison, lease},
+    distro::{JournalBatch, StateComparison},
     membership::Member,
     node::{Node, Output},
 };
@@ -81,30 +81,20 @@ impl Node {
         // This node knows best until when its own clients were connected. The others may have lost it much earlier.
         let was_connected = state.owner.node == self.cluster().this.node && state.lease.is_none();
         if let Some(away) = away {
-            let lease = lease(&state.attributes);
-            match (lease + limits::JOURNAL_SLACK_MILLIS).saturating_sub(away) {
+            let lease = self.distro.node_lease(&state.attributes);
+            match state.lease.unwrap_or(lease + limits::JOURNAL_PERIOD_MILLIS).saturating_sub(away) {
                 0 => return,
                 left => state.lease = Some(left.min(lease)),
             }
         }
-        let has_expired_elsewhere = matches!(self.distro.ended(&state.id), Some(Cause::LeaseOver(_)));
-        let is_still_due = was_connected && has_expired_elsewhere && !self.has_moved(&state);
-        match self.distro.compare_state(&state, is_still_due, &self.registry) {
+        // A journal is not the owner. So it does not bring back what a member has removed after its lease.
+        match self.distro.compare_state(&state, false, &self.registry) {
             StateComparison::Newer => self.learn(now, &state),
             StateComparison::Known if was_connected => self.distro.renew_lease(now.tick, &state),
             _ => {}
         }
         // Also what a member has told this node. That member may not have told another one that starts now.
         self.send_state(now.tick, &state.id, |_| true);
-    }
-
-    /// Whether the same program publishes these addresses over a later connection.
-    fn has_moved(&self, state: &PublicationState) -> bool {
-        let Some((service, old)) = self.registry.find(&state.id.service).zip(state.publication.as_ref()) else {
-            return false;
-        };
-        let others = self.registry.overlapping(service, &state.id.client, old.content.instances());
-        others.iter().any(|other| other.client.attributes() == &state.attributes && other.publication.rank > old.rank)
     }
 
     /// Whether this node may still lack instances that the others had at its start.
@@ -168,12 +158,15 @@ impl Node {
         }
     }
 
-    /// How long ago the journal was written, or up to one jump of the hybrid clock more. That clock jumps with each restart of
-    /// a member, and the steady clock only when all restart.
+    /// How long ago the journal was written at least. The steady clock knows that, unless it has jumped far ahead because all nodes
+    /// restarted. The hybrid clock jumps a little with each restart.
     fn time_since(&self, now: Now, at: JournalTime) -> Millis {
         let hybrid = self.time(now).saturating_sub(at.hybrid);
-        let steady = self.steady_time(now.tick).since(at.steady);
-        steady.map_or(hybrid, |steady| hybrid.min(steady + limits::CEILING_AHEAD_MILLIS))
+        let steady = self
+            .steady_time(now.tick)
+            .since(at.steady)
+            .filter(|steady| *steady <= hybrid + limits::CEILING_AHEAD_MILLIS);
+        steady.unwrap_or(hybrid.saturating_sub(limits::CEILING_AHEAD_MILLIS))
     }
 
     /// When loading goes on or ends as things stand: at once when all members have told what they know, and a little later when

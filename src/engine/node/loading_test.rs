@@ -1,12 +1,12 @@
 //! What a node that starts serves with, when it does not reach all others.
 
-use roster_model::{ServiceKey, limits};
-use roster_wire::peer::{MemberState, Message};
+use roster_model::{CloseReason, ServiceKey, limits};
+use roster_wire::peer::{MemberState, Message, Phase};
 
 use super::*;
 use crate::{
     membership::ALONE_MILLIS,
-    node::nodes_test::{Nodes, SETTINGS, address},
+    node::nodes_test::{LEASE, Nodes, SETTINGS, address},
 };
 
 /// Three nodes with clients, by connections to two of them and by addresses, and how many they are together.
@@ -102,7 +102,7 @@ fn a_node_has_the_clients_of_one_that_died_while_they_are_under_lease() {
         assert!(took < 2_000, "{took}");
         assert_eq!(nodes.count(0, "s"), nodes.count(2, "s"), "dead for {away} ms");
         assert_eq!(nodes.count(0, "s"), 32);
-        nodes.pass(LONGEST_LEASE_MILLIS + 10_000);
+        nodes.pass(LEASE + 10_000);
         assert_eq!(nodes.cluster(0).peers[0].state, MemberState::Down, "and its death is confirmed");
         let counts = nodes.counts("s");
         assert!(counts[0] == counts[1] && counts[0] < 32, "{counts:?} when all leases are over");
@@ -118,7 +118,7 @@ fn a_node_has_the_clients_of_one_that_all_lost() {
     assert_eq!(nodes.count(0, "s"), all);
     nodes.pass(10_000);
     assert_eq!(nodes.cluster(0).peers[0].state, MemberState::Down, "most miss it");
-    nodes.pass(LONGEST_LEASE_MILLIS);
+    nodes.pass(LEASE);
     assert!(nodes.count(0, "s") < all, "and its clients are on their lease");
 }
 

@@ -1,7 +1,7 @@
 //! What becomes of a node and its clients while the list of members changes.
 
-use roster_model::{Attributes, NodeId, PublicationId, PublicationState, Published, limits};
-use roster_wire::peer::{Heartbeat, MemberState, Message};
+use roster_model::{Attributes, ClientId, CloseReason, NodeId, PublicationId, PublicationState, Published, limits};
+use roster_wire::peer::{Heartbeat, MemberState, Message, Phase};
 
 use super::*;
 use crate::{

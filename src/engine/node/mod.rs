@@ -14,6 +14,9 @@ mod cluster_test;
 mod committed;
 #[cfg(test)]
 mod configs_test;
+mod disconnect;
+#[cfg(test)]
+mod disconnect_test;
 #[cfg(test)]
 mod drain_test;
 mod error;
@@ -44,6 +47,7 @@ mod polling_test;
 mod probes;
 #[cfg(test)]
 mod probes_test;
+mod proxy_outage;
 mod publish;
 mod reader;
 #[cfg(test)]
@@ -56,7 +60,7 @@ mod self_preservation;
 mod steps_test;
 mod subscribe;
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use compact_str::CompactString;
 pub use error::NodeError;
@@ -66,15 +70,15 @@ pub use polling::Poll;
 pub use publish::{Write, WriteOperation};
 pub use reader::{ListSnapshot, Namespaces, Reader};
 use roster_model::{
-    Cause, ClientId, CloseReason, ClusterVersion, HybridClock, HybridTime, Incarnation, Millis, NodeId, Now,
-    SharedClock, SteadyTime, Tick, Version, WatchedName, limits,
+    Cause, ClusterVersion, HybridClock, HybridTime, Incarnation, Millis, NodeId, Now, Sdk, SharedClock, SteadyTime,
+    Tick, Version, WatchedName, limits,
 };
-use roster_wire::peer::Phase;
 use strum::{IntoDiscriminant as _, VariantNames as _};
 
+use self::proxy_outage::ProxyOutages;
 use crate::{
     configs::ConfigLimits,
-    distro::{Distro, DistroCounts, LONGEST_LEASE_MILLIS},
+    distro::{ClientHold, Distro, DistroCounts, LeaseSettings},
     health::{Beats, HealthCounts, ProbeCounts, ProbeScheduler, StatusSync},
     membership::{MemberSettings, Members},
     node::{loading::Loading, pause::Pause, self_preservation::SelfPreservation},
@@ -94,6 +98,8 @@ pub struct NodeSettings {
     pub member: MemberSettings,
     /// Limits of configs.
     pub configs: ConfigLimits,
+    /// How long instances stay while their clients reconnect.
+    pub leases: LeaseSettings,
     /// The longest time that a starting node waits for the data of the others.
     pub loading_limit: Millis,
     /// The share of a service, in percent, that may expire within a short time. None for no limit.
@@ -114,8 +120,9 @@ impl NodeSettings {
         push: PushSettings::DEFAULT,
         member: MemberSettings::DEFAULT,
         configs: ConfigLimits { one: limits::CONFIG_BYTES, all: 256 << 20 },
+        leases: LeaseSettings::DEFAULT,
         // A shorter wait would leave out clients that may still come back.
-        loading_limit: LONGEST_LEASE_MILLIS,
+        loading_limit: LeaseSettings::DEFAULT.node.of(Sdk::Python),
         self_preservation: None,
         trace: false,
     };
@@ -187,6 +194,9 @@ pub struct Node {
     loading: Option<Loading>,
     loading_limit: Millis,
     pause: Pause,
+    /// Held clients whose subscriptions are still being removed.
+    holds: BTreeMap<ClientNo, ClientHold>,
+    proxy_outages: ProxyOutages,
     cluster_version: ClusterVersion,
     /// When the write was received that is being done, if it had to wait.
     received: Option<SteadyTime>,
@@ -219,10 +229,12 @@ impl Node {
         Self {
             loading_limit: settings.loading_limit,
             members: Members::new(settings.member, this, address, &peers, joins),
-            distro: Distro::new(this),
+            distro: Distro::new(this, settings.leases),
             preservation: SelfPreservation::new(settings.self_preservation),
             loading,
             pause: Pause::default(),
+            holds: BTreeMap::new(),
+            proxy_outages: ProxyOutages::default(),
             cluster_version: ClusterVersion::FIRST,
             received: None,
             leaving: false,
@@ -293,6 +305,9 @@ impl Node {
                 self.change(now, Cause::Client, |registry| registry.connect(&client, attributes));
             }
             Input::Disconnect(client, reason) => self.disconnect(now, &client, reason),
+            Input::DeregisterHeld { client, service, instance } => {
+                self.deregister_held(now, &client, &service, *instance);
+            }
             Input::DetectionAnswered { client, sent } => self.detection_answered(&client, sent),
             Input::Switch(switch) => self.switch(|all| all.set(switch)),
             Input::Committed(changes) => self.committed(now, changes),
@@ -322,6 +337,7 @@ impl Node {
             self.expire_silent(now);
         }
         self.expire_unpolled(now);
+        self.remove_dead_proxied_clients(now);
         self.poll_cluster(now, out);
         self.push_fuzzy_updates(now, out);
         if self.probes.next_due().is_some_and(|due| due <= now.tick) {
@@ -336,7 +352,11 @@ impl Node {
     pub fn next_deadline(&self) -> Option<Tick> {
         let own = [self.registry.next_due(), self.beats.next_due(), self.polling.next_due(), self.push.next_due()];
         let probes = [self.probes.next_due(), self.status_sync.next_due()];
-        own.into_iter().chain(probes).chain([self.names.next_due(), self.cluster_due()]).flatten().min()
+        own.into_iter()
+            .chain(probes)
+            .chain([self.names.next_due(), self.proxy_outages.next_due(), self.cluster_due()])
+            .flatten()
+            .min()
     }
 
     /// The hybrid time, in milliseconds. The runtime stores a ceiling above it.
@@ -460,17 +480,5 @@ impl Node {
         self.follow_ended(now, changes.ended, !is_replicated && cause != Cause::Heard);
         self.trace_informed(now);
         result
-    }
-
-    /// Removes a client. What it publishes stays for a lease if this node made it move: by a pause, or because it stops.
-    fn disconnect(&mut self, now: Now, id: &ClientId, reason: CloseReason) {
-        self.wake(now);
-        let Some(client) = self.registry.client_no(id) else { return };
-        self.names.forget(client);
-        let may_have_moved = self.is_in_doubt(client) && now.tick < self.lease_end(client);
-        let is_kept = (may_have_moved || self.members.phase == Phase::Leaving)
-            && self.registry.next_published(client, None).is_some();
-        let disconnect = if is_kept { Registry::orphan } else { Registry::disconnect };
-        self.change(now, Cause::Closed(reason), |registry| disconnect(registry, id));
     }
 }

@@ -3,7 +3,8 @@
 use std::collections::VecDeque;
 
 use roster_model::{
-    Attributes, Instance, MetadataOperation, Proposal, Published, Requester, ServiceKey, ServiceMetadata, Switch,
+    Attributes, ClientId, CloseReason, Instance, MetadataOperation, Proposal, Published, Requester, ServiceKey,
+    ServiceMetadata, Switch,
 };
 use roster_wire::EncodedList;
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use roster_model::{Attributes, Instance, NodeId, ProbeResult, PublicationState, Published, ServiceKey};
+use roster_model::{Attributes, ClientId, Instance, NodeId, ProbeResult, PublicationState, Published, ServiceKey};
 use roster_wire::peer::{JournalTime, Message};
 
 use super::*;
@@ -13,6 +13,8 @@ use crate::{
 
 pub(super) const SETTINGS: NodeSettings = NodeSettings::DEFAULT;
 
+/// The node lease of the clients in these tests, which name no SDK.
+pub(super) const LEASE: Millis = SETTINGS.leases.node.of(roster_model::Sdk::Other);
 pub(super) const EPOCH: Millis = 1_700_000_000_000;
 
 /// What is on disk, by number.
@@ -280,7 +282,11 @@ impl Nodes {
 
     pub(super) fn keep(&mut self, index: usize) {
         self.kept[index] = (
-            JournalTime { hybrid: self.now().wall, leases: self.tick.0, ..JournalTime::default() },
+            JournalTime {
+                hybrid: self.now().wall,
+                leases: self.tick.0,
+                steady: self.nodes[index].as_ref().expect("runs").steady_time(self.tick),
+            },
             self.what_to_keep(index),
         );
     }

@@ -1,12 +1,12 @@
 //! When overrides end. No removal reaches the Raft group here, as in a cluster without a majority.
 
 use roster_model::{
-    Amended, Amendment, CommittedChange, CommittedValue, EventKind, MetadataOperation, Proposal, Published,
+    Amended, Amendment, CloseReason, CommittedChange, CommittedValue, EventKind, MetadataOperation, Proposal, Published,
 };
 use roster_wire::peer::Message;
 
 use super::{nodes_test::*, *};
-use crate::state_machine::StandaloneMachine;
+use crate::{node::nodes_test::LEASE, state_machine::StandaloneMachine, task::steps};
 
 /// Three nodes. The client `old` of the first has an instance, which is disabled.
 fn disabled() -> (Nodes, StandaloneMachine) {
@@ -67,7 +67,7 @@ fn an_override_is_inherited_after_a_reconnect_and_the_death_of_a_node() {
     assert_eq!(inherited(&mut nodes), 1);
     nodes.kill(0);
     nodes.publish(1, "third", "s", 1);
-    nodes.pass(crate::distro::LONGEST_LEASE_MILLIS + 10_000);
+    nodes.pass(LEASE + 10_000);
     assert_eq!((shown(&mut nodes), inherited(&mut nodes)), (vec![0; 2], 1));
     deregister(&mut nodes, 1, "third");
     nodes.publish(2, "new", "s", 1);
@@ -101,6 +101,24 @@ fn the_old_connection_of_a_client_stays_disabled() {
     nodes.publish(1, "new", "s", 1);
     deregister(&mut nodes, 1, "new");
     assert_eq!(shown(&mut nodes), [0; 3]);
+}
+
+#[test]
+fn a_batch_that_repeats_an_overridden_address_costs_no_more_than_its_length() {
+    const REPEATS: usize = 1_000;
+    let batch = || WriteOperation::Register(Published::Batch(vec![one(1).instances()[0].clone(); REPEATS].into()));
+    let (mut nodes, _) = disabled();
+    nodes.unchecked = true;
+    nodes.publish(0, "new", "s", 1);
+    steps::take();
+    for client in ["old", "new"] {
+        nodes.handle(0, Input::write(client.into(), key("s"), batch()));
+    }
+    nodes.pass(200);
+    deregister(&mut nodes, 0, "old");
+    nodes.pass(200);
+    let taken = steps::take();
+    assert!(taken < 100 * REPEATS as u64, "{taken} steps on three nodes");
 }
 
 /// No kind of proposal is newer than the first version yet, so the cluster pretends an even older one.

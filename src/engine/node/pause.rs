@@ -7,10 +7,9 @@
 use std::collections::BTreeSet;
 
 use roster_model::{ClientId, Now, Tick, limits};
-use roster_wire::peer::Phase;
 
 use crate::{
-    distro::lease,
+    distro::ClientHold,
     node::{Node, Output},
     registry::ClientNo,
 };
@@ -54,17 +53,13 @@ impl Node {
         client.since < self.pause.resumed && !client.id.is_address() && !self.pause.stayed.contains(&number)
     }
 
-    /// Until when the publications of a client stay that left during the last pause. Leases run from when the first
-    /// clients may have left.
-    pub(super) fn lease_end(&self, client: ClientNo) -> Tick {
-        self.pause.began + limits::ABANDONED_MILLIS + lease(self.registry.client(client).attributes())
-    }
-
-    /// Begins the leases of what [`Node::disconnect`] kept. If this node leaves, the others have begun them.
-    pub(super) fn detach(&mut self, client: ClientNo) {
-        if self.members.phase != Phase::Leaving {
-            let (id, paused) = (self.registry.client(client).id.clone(), self.steady_time(self.pause.began));
-            self.distro.detach(id, paused, self.lease_end(client));
+    /// The hold of a client that left during the last pause. Its lease runs from when the first clients may have left.
+    pub(super) fn hold_after_pause(&self, client: ClientNo) -> ClientHold {
+        let lease = self.distro.node_lease(self.registry.client(client).attributes());
+        ClientHold {
+            since: self.steady_time(self.pause.began),
+            until: self.pause.began + limits::ABANDONED_MILLIS + lease,
+            closed: None,
         }
     }
 }

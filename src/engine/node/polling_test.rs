@@ -6,7 +6,7 @@ use std::{
 };
 
 use proptest::prelude::*;
-use roster_model::{Attributes, Instance, Published, ServiceKey, limits};
+use roster_model::{Attributes, ClientId, Instance, Published, ServiceKey, limits};
 use roster_wire::EncodedList;
 
 use super::*;

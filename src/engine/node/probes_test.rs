@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use roster_model::{
-    ClusterMetadata, CommittedChange, CommittedValue, HealthChecker, HealthStatus, Instance, ProbePace, ProbeResult,
-    Published, Switch,
+    ClientId, ClusterMetadata, CommittedChange, CommittedValue, HealthChecker, HealthStatus, Instance, ProbePace,
+    ProbeResult, Published, Switch,
 };
-use roster_wire::peer::Message;
+use roster_wire::peer::{Message, Phase};
 
 use super::{
     nodes_test::{Nodes, address, key, one},

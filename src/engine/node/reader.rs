@@ -22,7 +22,7 @@ use crate::{
     registry::{CaseInsensitiveMatch, ClientDetail, EncodedHosts, Selection, Service, ServiceView, Views},
 };
 
-/// Read access to a node. While the node may lack committed changes, it answers only for ephemeral services that it knows.
+/// Read access to a node. While it catches up with the Raft group, it answers no reads of services (decision 27).
 #[derive(Debug)]
 pub struct Reader {
     views: Arc<Views>,
@@ -140,6 +140,14 @@ impl Reader {
         Ok(&self.views)
     }
 
+    /// The services and clients that the node has, unless it is about to catch up. Persistent ones may be missing.
+    pub fn available(&self) -> Result<&Views, NodeError> {
+        match self.complete() {
+            Err(NodeError::Unavailable(_)) => Ok(&self.views),
+            result => result,
+        }
+    }
+
     /// All namespaces but the default one.
     pub fn namespaces(&self) -> Result<Arc<Namespaces>, NodeError> {
         self.complete().map(|_| self.namespaces.read().clone())
@@ -226,10 +234,11 @@ impl Reader {
         Input::Encoded(task.run(now, &self.views))
     }
 
-    /// Refuses a read if this node may lack committed changes that decide the answer.
-    pub(super) fn check_certain(&self, service: Option<&ServiceView>) -> Result<(), NodeError> {
+    /// Refuses all reads of services while this node catches up. If it cannot catch up, it still answers for the ephemeral services
+    /// that it knows.
+    pub fn check_certain(&self, service: Option<&ServiceView>) -> Result<(), NodeError> {
         let is_certain = service.is_some_and(|view| view.listed && view.ephemeral);
-        if is_certain { Ok(()) } else { self.complete().map(drop) }
+        if is_certain { self.available() } else { self.complete() }.map(drop)
     }
 }
 

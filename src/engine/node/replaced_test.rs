@@ -1,13 +1,10 @@
 //! Clients that move to another node: their instances stay, and do not come back after they are deregistered.
 
-use roster_model::{Attributes, Instance, Published, limits};
+use roster_model::{Attributes, CloseReason, Instance, Published, limits};
 use roster_wire::peer::Message;
 
 use super::*;
-use crate::{
-    distro::LONGEST_LEASE_MILLIS,
-    node::nodes_test::{Nodes, key, one},
-};
+use crate::node::nodes_test::{LEASE, Nodes, key, one};
 
 fn batch(ports: &[u16]) -> Published {
     let instance = |port: &u16| Instance { ip: "10.0.0.1".into(), port: *port, ..Instance::default() };
@@ -121,7 +118,7 @@ fn a_client_of_a_node_that_was_only_cut_off_comes_back() {
     nodes.pass(8_000);
     assert_eq!(nodes.counts("s"), [1; 3]);
     let differences = nodes.sum(|counts| counts.differences);
-    nodes.pass(LONGEST_LEASE_MILLIS);
+    nodes.pass(LEASE);
     assert_eq!((nodes.counts("s"), nodes.sum(|counts| counts.differences)), (vec![1; 3], differences), "for good");
 }
 
@@ -206,12 +203,15 @@ fn closed_after_a_pause(millis: Millis, probed: Millis, meanwhile: fn(&mut Nodes
 #[test]
 fn a_connection_that_ended_during_a_pause_leaves_a_lease() {
     let mut nodes = closed_after_a_pause(6_000, 6_000, |_| {});
-    nodes.pass(LONGEST_LEASE_MILLIS - 7_000);
+    nodes.pass(LEASE - 7_000);
     assert_eq!(nodes.counts("s"), [1; 3]);
     nodes.pass(3_000);
     assert_eq!(nodes.counts("s"), [0; 3], "it runs from the pause");
     assert_eq!([0, 1, 2].map(|index| nodes.stats(index).size.clients), [0, 1, 0], "only the second one is left");
-    assert_eq!(closed_after_a_pause(40_000, 40_000, |_| {}).counts("s"), [0; 3], "it was over before the pause was");
+    let mut nodes = closed_after_a_pause(40_000, 40_000, |_| {});
+    assert_eq!(nodes.counts("s"), [1, 0, 0], "it is over, but the paused node may lack a successor");
+    nodes.pass(7_000);
+    assert_eq!(nodes.counts("s"), [0; 3], "the node has caught up");
 }
 
 #[test]
@@ -239,7 +239,7 @@ fn a_lease_does_not_end_while_its_client_may_be_behind_a_short_cut() {
     register(&mut nodes, 0, "dead", one(2));
     nodes.pass(1_000);
     nodes.kill(0);
-    nodes.pass(LONGEST_LEASE_MILLIS - 5_000);
+    nodes.pass(LEASE - 5_000);
     nodes.cut(1, 2);
     register(&mut nodes, 1, "new", one(1));
     nodes.pass(12_000);
@@ -254,7 +254,7 @@ fn a_request_that_is_handled_after_its_connection_does_not_end_the_lease() {
     let mut nodes = closed_after_a_pause(6_000, 6_000, |_| {});
     let (now, write) = (nodes.now(), Input::write("old".into(), key("s"), WriteOperation::Register(one(2))));
     assert!(nodes.nodes[0].as_mut().expect("runs").handle(now, write).is_err());
-    nodes.pass(LONGEST_LEASE_MILLIS);
+    nodes.pass(LEASE);
     assert_eq!(nodes.counts("s"), [0; 3]);
 }
 

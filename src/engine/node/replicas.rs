@@ -4,7 +4,7 @@ use roster_model::{Cause, ClientId, Now, PublicationId, PublicationState, Servic
 
 use crate::{
     node::Node,
-    registry::{ClientNo, ServiceNo, SharedPublisher},
+    registry::{ClientNo, Publisher, ServiceNo, SharedPublisher},
 };
 
 impl Node {
@@ -20,7 +20,9 @@ impl Node {
         let is_kept = state.publication.is_some() && state.owner.node == self.cluster().this.node;
         let cause = match self.loading.is_some() || is_kept {
             true => Cause::Loaded,
-            false => Cause::Told(state.owner.node, state.ended.clone().map(Box::new)),
+            false => {
+                Cause::Told(state.owner.node, state.ended.clone().filter(|_| state.publication.is_none()).map(Box::new))
+            }
         };
         // A change gets a later revision than the time at which it happened, on every node.
         if !self.clock.lock().is_skewed(now, state.version.heard) {
@@ -78,10 +80,15 @@ impl Node {
         for (service, ended) in all {
             self.distro.name_successor(now.tick, (service, &ended), &self.registry, &mut self.members);
             if by_client {
-                for id in self.distro.end_replaced(now.tick, (service, &ended), &self.registry, &mut self.members) {
-                    self.remove_copy(now, &id, Cause::Replaced);
-                }
+                self.end_predecessors(now, service, &ended);
             }
+        }
+    }
+
+    /// Removes what the client of `ended` published over an earlier connection.
+    pub(super) fn end_predecessors(&mut self, now: Now, service: ServiceNo, ended: &Publisher) {
+        for id in self.distro.end_replaced(now.tick, (service, ended), &self.registry, &mut self.members) {
+            self.remove_copy(now, &id, Cause::Replaced);
         }
     }
 

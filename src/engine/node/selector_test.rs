@@ -1,7 +1,8 @@
 //! Subscribers of a service with a selector get the instances with their own labels.
 
 use roster_model::{
-    Attributes, CommittedChange, CommittedValue, Instance, Metadata, Published, Selector, ServiceKey, ServiceMetadata,
+    Attributes, ClientId, CommittedChange, CommittedValue, Instance, Metadata, Published, Selector, ServiceKey,
+    ServiceMetadata,
 };
 
 use super::*;

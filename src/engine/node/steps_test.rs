@@ -3,10 +3,10 @@
 //! Steps are counted, not time, so the result is the same on every machine (`task::steps`).
 
 use roster_model::{
-    Attributes, CommittedChange, CommittedValue, HybridTime, Instance, NamePattern, ProbeResult, Publication,
-    PublicationId, PublicationState, Published, Requester, ServiceKey, limits,
+    Attributes, ClientId, CloseReason, CommittedChange, CommittedValue, HybridTime, Instance, NamePattern, ProbeResult,
+    Publication, PublicationId, PublicationState, Published, Requester, ServiceKey, limits,
 };
-use roster_wire::peer::{BucketContents, Heartbeat, JournalTime, MemberState, Message};
+use roster_wire::peer::{BucketContents, Heartbeat, JournalTime, MemberState, Message, Phase};
 
 use super::*;
 use crate::{

@@ -1,8 +1,12 @@
 //! Finds the instances of a service by their address.
 
-use std::{collections::BTreeSet, hash::BuildHasher as _, ops::RangeInclusive};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    hash::{BuildHasher as _, RandomState},
+    ops::RangeInclusive,
+    sync::LazyLock,
+};
 
-use foldhash::fast::FixedState;
 use imbl::OrdSet;
 use roster_model::{ClientId, Instance, limits};
 
@@ -21,22 +25,32 @@ type AddressEntry = (u32, ClientNo, u32);
 #[derive(Clone, Debug, Default)]
 pub(super) struct Addresses(Option<OrdSet<AddressEntry>>);
 
+/// The key is secret, so that clients cannot choose addresses that collide. No result depends on it.
 fn hash(address: InstanceAddress<'_>) -> u32 {
-    FixedState::default().hash_one(address) as u32
+    static KEY: LazyLock<RandomState> = LazyLock::new(RandomState::new);
+    KEY.hash_one(address) as u32
 }
 
 impl Addresses {
     /// A client publishes `now` instead of `before`.
     fn replace(&mut self, client: ClientNo, before: &[Instance], now: &[Instance]) {
         let Some(entries) = &mut self.0 else { return };
-        for place in 0..before.len().max(now.len()) {
-            let [before, now] = [before, now].map(|all| all.get(place).map(Instance::address));
-            if before != now {
-                before.map(|address| entries.remove(&(hash(address), client, place as u32)));
-                now.map(|address| entries.insert((hash(address), client, place as u32)));
-            }
+        if before.iter().map(Instance::address).eq(now.iter().map(Instance::address)) {
+            return;
         }
+        let [before, now] = [before, now].map(|instances| entries_of(client, instances));
+        for entry in before.difference(&now) {
+            entries.remove(entry);
+        }
+        entries.extend(now.difference(&before).copied());
     }
+}
+
+/// One entry for each address. If a batch repeats an address, lists show its last instance, and the others cost no search anything.
+fn entries_of(client: ClientNo, instances: &[Instance]) -> BTreeSet<AddressEntry> {
+    let mut last = BTreeMap::new();
+    last.extend(instances.iter().map(Instance::address).zip(0..));
+    last.into_iter().map(|(address, place)| (hash(address), client, place)).collect()
 }
 
 impl ServiceView {
@@ -55,7 +69,7 @@ impl ServiceView {
         }
     }
 
-    /// All instances with an address, with their publishers.
+    /// All instances with an address, with their publishers. Of those that one batch repeats, all but the last may be left out.
     pub(super) fn at<'a>(
         &'a self,
         address: InstanceAddress<'a>,
@@ -81,17 +95,13 @@ impl ServiceView {
         indexed.chain(searched).inspect(|_| steps::count(1)).filter(move |(_, instance)| instance.address() == address)
     }
 
-    /// Panics unless the index has each instance once.
+    /// Panics unless the index has each address of each client once.
     pub(super) fn assert_address_invariants(&self) {
         assert_eq!(self.addresses.0.is_some(), self.instances > SEARCHED, "large services have an index");
         let Some(entries) = &self.addresses.0 else { return };
-        assert_eq!(entries.len(), self.instances, "the index has as many instances as the service");
-        for publisher in self.publications.values() {
-            for (place, instance) in publisher.instances().iter().enumerate() {
-                let entry = (hash(instance.address()), publisher.client.number, place as u32);
-                assert!(entries.contains(&entry), "{:?} is found", instance.address());
-            }
-        }
+        let published =
+            self.publications.iter().flat_map(|(client, publisher)| entries_of(*client, publisher.instances()));
+        assert!(BTreeSet::from_iter(published).iter().eq(entries), "the index follows the publications");
     }
 }
 

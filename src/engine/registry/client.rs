@@ -104,7 +104,7 @@ impl Registry {
         let topics = activity.publishes.len() + activity.subscribes.len() + activity.listens.len();
         drop(activity);
         if topics > limits::REMOVED_AT_ONCE {
-            self.leaving.push_back((client.number, self.cause().clone()));
+            self.leave_later(&client);
         } else {
             self.leave(client.number);
         }
@@ -118,7 +118,7 @@ impl Registry {
 
     /// Removes a client if it neither publishes nor subscribes.
     pub(crate) fn disconnect_idle(&mut self, client: ClientNo) {
-        let client = self.clients[client.0 as usize].clone();
+        let client = self.shared_client(client);
         let activity = client.lock();
         let is_idle = activity.publishes.is_empty() && activity.subscribes.is_empty();
         drop(activity);
@@ -137,10 +137,15 @@ impl Registry {
 
     /// Removes some of what a client publishes and subscribes to. [`Registry::expire`] removes the rest.
     pub(super) fn leave(&mut self, client: ClientNo) {
-        let gone = self.clients[client.0 as usize].clone();
+        let gone = self.shared_client(client);
         // An orphan is still found by its id. What it publishes stays.
         let is_orphan = self.client_no(&gone.id) == Some(client);
         for _ in 0..limits::REMOVED_AT_ONCE {
+            let published = if is_orphan { None } else { gone.lock().publishes.remove_min() };
+            if let Some(service) = published {
+                self.forget_publisher(service, client);
+                continue;
+            }
             let subscribed = gone.lock().subscribes.remove_min();
             if let Some(service) = subscribed {
                 self.forget_subscriber(service, client);
@@ -154,17 +159,20 @@ impl Registry {
                 self.changes.orphaned.push(client);
                 return;
             }
-            let published = gone.lock().publishes.remove_min();
-            if let Some(service) = published {
-                self.forget_publisher(service, client);
-            } else {
-                self.clients.remove(client.0 as usize);
-                self.size.persistent_clients -= usize::from(gone.id.is_persistent());
-                self.size.connected_clients -= usize::from(!gone.id.is_address());
-                self.changes.events.push(Change::ClientDisconnected);
-                return;
-            }
+
+            self.clients.remove(client.0 as usize);
+            self.size.persistent_clients -= usize::from(gone.id.is_persistent());
+            self.size.connected_clients -= usize::from(!gone.id.is_address());
+            self.changes.events.push(Change::ClientDisconnected);
+            return;
         }
-        self.leaving.push_back((client, self.cause().clone()));
+        self.leave_later(&gone);
+    }
+
+    fn leave_later(&mut self, client: &Client) {
+        let (cause, activity) = (self.cause().clone(), client.lock());
+        let has_instances = !activity.is_orphan && !activity.publishes.is_empty();
+        let queue = if has_instances { &mut self.leaving_providers } else { &mut self.leaving };
+        queue.push_back((client.number, cause));
     }
 }

@@ -142,16 +142,18 @@ impl Failover {
         let service = self.services.entry(number).or_default();
         let ServiceCommit { key, view, revision, history, trace, .. } = commit;
         let deltas = history.lock().of_service(marked, view.marked).unwrap_or_else(|| vec![ServiceDelta::Everything]);
+        let mut changed = BTreeSet::new();
         if service.callable.is_empty() || deltas.contains(&ServiceDelta::Everything) {
             service.callable.clear();
             let all = view.publications.values().flat_map(|publisher| publisher.instances());
-            all.for_each(|instance| service.recount(view, &address(instance)));
+            changed.extend(all.map(address));
         }
-        for delta in &deltas {
+        for delta in deltas {
             if let ServiceDelta::Instance(address) | ServiceDelta::Reserve(address) = delta {
-                service.recount(view, address);
+                changed.insert(*address);
             }
         }
+        changed.iter().for_each(|address| service.recount(view, address));
         self.due.remove(number);
         let chosen = match SitePolicy::of(view.record.as_ref().map(|record| &record.metadata.metadata)) {
             _ if view.site_imports == 0 => {

@@ -5,8 +5,11 @@ use crate::registry::{Registry, ServiceView, config_listeners::LISTENER_BYTES};
 impl Registry {
     /// Panics when the registry contradicts itself.
     pub(crate) fn assert_invariants(&self) {
-        let leaving =
-            self.leaving.iter().filter(|(client, _)| self.client_no(&self.client(*client).id) != Some(*client));
+        let leaving = self
+            .leaving
+            .iter()
+            .chain(&self.leaving_providers)
+            .filter(|(client, _)| self.client_no(&self.client(*client).id) != Some(*client));
         let found: Vec<_> = self.views.clients().collect();
         assert_eq!(found.len() + leaving.count(), self.clients.count(), "every client is found or leaves");
         for client in &found {

@@ -54,7 +54,7 @@ impl Registry {
             self.forget_if_unused(number);
         }
         // Last, because a service that this empties must exist until the node has followed its changes.
-        if let Some((client, cause)) = self.leaving.pop_front() {
+        if let Some((client, cause)) = self.leaving_providers.pop_front().or_else(|| self.leaving.pop_front()) {
             self.set_cause(cause);
             self.leave(client);
         }

@@ -138,6 +138,8 @@ pub struct Registry {
     listened_to: BTreeMap<Arc<ConfigKey>, ConfigNo>,
     /// Removed clients that had so much that some of it is still to be removed, and why they were removed.
     leaving: VecDeque<(ClientNo, Cause)>,
+    /// Those that still have instances to remove. They go first, because subscribers see their instances.
+    leaving_providers: VecDeque<(ClientNo, Cause)>,
     /// Listed services without instances, due when lists do not show them any more.
     empty: DelayedTasks<ServiceNo, ()>,
     /// Services with something set on them.
@@ -169,6 +171,7 @@ impl Registry {
             configs: Slots::default(),
             listened_to: BTreeMap::new(),
             leaving: VecDeque::new(),
+            leaving_providers: VecDeque::new(),
             empty: DelayedTasks::default(),
             recorded: BTreeSet::new(),
             ended_overrides: BTreeMap::new(),
@@ -232,6 +235,11 @@ impl Registry {
     /// The client with this number.
     pub(crate) fn client(&self, client: ClientNo) -> &Client {
         &self.clients[client.0 as usize]
+    }
+
+    /// The same, to be kept.
+    pub(crate) fn shared_client(&self, client: ClientNo) -> Arc<Client> {
+        self.clients[client.0 as usize].clone()
     }
 
     /// The number of a service, if it exists.
@@ -306,7 +314,7 @@ impl Registry {
 
     /// When [`Registry::expire`] has something to do.
     pub(crate) fn next_due(&self) -> Option<Tick> {
-        let leaving = (!self.leaving.is_empty()).then_some(Tick(0));
+        let leaving = (!self.leaving.is_empty() || !self.leaving_providers.is_empty()).then_some(Tick(0));
         [leaving, self.empty.next_due(), self.failover.due.next_due()].into_iter().flatten().min()
     }
 }

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use roster_model::{
-    Address, Amendment, ClientId, CommittedChange, CommittedKey, EventKind, Instance, ServiceKey, SteadyTime,
+    Address, Amendment, ClientId, CommittedChange, CommittedKey, EventKind, Instance, ServiceKey, SteadyTime, limits,
 };
 
 use crate::registry::{ClientNo, Publisher, Registry, ServiceNo, SharedPublisher, address};
@@ -28,11 +28,14 @@ impl Registry {
     pub(crate) fn end_overrides(&mut self, service: &ServiceKey, before: &Publisher, at: Option<SteadyTime>) {
         let Some(view) = self.find(service).map(|number| self.service(number).view()) else { return };
         let Some(record) = &view.record else { return };
-        for address in before.instances().iter().map(address) {
+        for address in before.instances().iter().map(address).collect::<BTreeSet<_>>() {
             let Some(value) = record.overrides.get(&address).and_then(|set| set.value.as_ref()) else { continue };
             let was_set_on = |other: &Publisher| other.publication.rank <= value.at;
-            let is_used =
-                view.at(address.parts()).any(|(other, _)| other.client.id == before.client.id || was_set_on(other));
+            // If very many clients share the address, the override stays without a look at each of them.
+
+            let is_used = view.at(address.parts()).enumerate().any(|(count, (other, _))| {
+                count == limits::OVERLAPPING || other.client.id == before.client.id || was_set_on(other)
+            });
             if !is_used && at.is_none_or(|at| value.at <= at) {
                 let key = CommittedKey::Override(service.clone(), address);
                 self.apply_committed(CommittedChange::Gone(key.clone()));

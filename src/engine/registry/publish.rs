@@ -70,7 +70,7 @@ impl Registry {
 
     fn publish(&mut self, number: ServiceNo, client: ClientNo, publication: Publication) {
         let changed = Change::ClientChanged { service: number, client };
-        let now = SharedPublisher::new(Publisher { client: self.clients[client.0 as usize].clone(), publication });
+        let now = SharedPublisher::new(Publisher { client: self.shared_client(client), publication });
         let mut service = self.services[number.slot()].lock();
         if let Some(Publisher { publication: known, .. }) =
             service.publications.get(&client).map(SharedPublisher::as_ref)

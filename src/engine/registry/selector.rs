@@ -87,6 +87,10 @@ impl Registry {
             return Vec::new();
         };
         let subscribes = client.lock().subscribes.clone();
-        self.selecting.iter().copied().filter(|service| subscribes.contains(*service)).collect()
+        if subscribes.len() < self.selecting.len() {
+            subscribes.iter().filter(|service| self.selecting.contains(service)).collect()
+        } else {
+            self.selecting.iter().copied().filter(|service| subscribes.contains(*service)).collect()
+        }
     }
 }

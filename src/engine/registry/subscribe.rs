@@ -19,7 +19,7 @@ impl Registry {
         let known = self.find(service).and_then(|service| self.subscriber(service, number));
         self.check_room(number, subscriber.bytes(), known.map_or(0, |known| known.subscriber.bytes()))?;
         let service = self.find_or_create(service);
-        let client = self.clients[number.0 as usize].clone();
+        let client = self.shared_client(number);
         let bytes = subscriber.bytes();
         let subscription = Arc::new(Subscription { client: client.clone(), subscriber });
         let replaced = self.service(service).lock().subscribers.insert(number, subscription);

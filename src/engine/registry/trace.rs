@@ -8,10 +8,10 @@ use std::{cell::LazyCell, collections::BTreeMap, sync::Arc};
 use compact_str::CompactString;
 use roster_model::{
     Address, Cause, CommittedChange, CommittedKey, CommittedValue, Event, EventKind, HybridTime, Instance,
-    InstanceDiff, ServiceKey, limits,
+    InstanceDiff, Millis, ServiceKey, limits,
 };
 
-use crate::registry::{Publisher, Registry, ServiceNo, SharedPublisher, address, commit::ServiceCommit};
+use crate::registry::{ClientNo, Publisher, Registry, ServiceNo, SharedPublisher, address, commit::ServiceCommit};
 
 /// Something that happened to a service.
 #[derive(Clone, Debug)]
@@ -25,6 +25,8 @@ pub struct TraceEntry {
 enum TraceKind {
     /// A client publishes `now` instead of `before`.
     Published { before: Option<SharedPublisher>, now: Option<SharedPublisher>, cause: Cause },
+    /// A publication got a lease.
+    Held { publisher: SharedPublisher, lease: Millis, cause: Cause },
     /// Something rare, with the instance that it is about.
     Described(Box<(Option<Address>, EventKind)>),
 }
@@ -111,6 +113,16 @@ impl Registry {
         std::mem::take(&mut self.trace.lost)
     }
 
+    /// Notes that a publication stays for `lease` milliseconds, and will then end for this cause.
+    pub(crate) fn trace_hold(&mut self, (service, client): (ServiceNo, ClientNo), lease: Millis, cause: Cause) {
+        // A lost node may leave more holds than the trace has room for. They must not displace the changes of lists.
+        let Some(publisher) = self.publisher(service, client).filter(|_| self.trace.weight < limits::TRACE / 2) else {
+            return;
+        };
+        let (at, weight) = (self.next_revision(), publisher.instances().len());
+        self.trace.add(at, &self.services[service.slot()].key, weight, TraceKind::Held { publisher, lease, cause });
+    }
+
     /// Notes that the list of a service was pushed or acknowledged.
     pub(crate) fn trace_push(&mut self, service: ServiceNo, event: EventKind) {
         let at = self.next_revision();
@@ -161,6 +173,10 @@ impl TraceEntry {
         match what {
             TraceKind::Published { before, now, cause } => {
                 compare(before.as_deref(), now.as_deref(), &cause, |instance, kind| of(Some(address(instance)), kind));
+            }
+            TraceKind::Held { publisher, lease, cause } => {
+                let held = EventKind::Held { client: publisher.client.id.clone(), lease, cause };
+                publisher.instances().iter().for_each(|instance| of(Some(address(instance)), held.clone()));
             }
             TraceKind::Described(event) => of(event.0, event.1),
         }

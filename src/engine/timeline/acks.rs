@@ -77,7 +77,7 @@ impl AckWaits {
 
     /// None if nobody had to be told.
     pub(super) fn ack_state(&self, moment: &TimelineEvent) -> Option<AckState> {
-        if moment.address.is_none() || matches!(moment.kind, EventKind::Inherited(_)) {
+        if moment.address.is_none() || matches!(moment.kind, EventKind::Inherited(_) | EventKind::Held { .. }) {
             return None;
         }
         let at_node = |(node, noted): &(CompactString, HybridTime)| {

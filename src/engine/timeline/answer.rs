@@ -32,6 +32,8 @@ pub struct InstanceState {
     pub since: Option<Millis>,
     /// Whether lists show it as healthy.
     pub healthy: bool,
+    /// Whether it has a lease, because its client has lost its connection.
+    pub is_held: bool,
     /// Whether lists have it.
     pub enabled: bool,
     /// Programs call instances with a greater weight more often, and those with weight 0 never.
@@ -137,6 +139,10 @@ fn state(timeline: &Timeline, place: &InstanceKey, shown: &InstanceState) -> Str
     } else if !shown.healthy {
         explained(phrase!(language, "{name} is unhealthy", "{name} 不健康"), |kind| {
             matches!(kind, EventKind::Health { healthy: false, .. } | EventKind::Checked { healthy: false, .. })
+        })
+    } else if shown.is_held {
+        explained(phrase!(language, "{name} is held", "{name} 被暂时保留"), |kind| {
+            matches!(kind, EventKind::Held { .. })
         })
     } else if shown.weight <= 0.0 {
         let idle = phrase!(

@@ -184,7 +184,9 @@ fn identify(event: &Event) -> (Option<u64>, bool) {
         EventKind::Changed { client, published, .. } => (2, client.as_str(), published.0, true),
         // The other nodes may end the lease of a registration before its client ends it.
         EventKind::Ended { client, published, cause, .. } => match cause.origin().0 {
-            Cause::LeaseOver(_) | Cause::Replaced => (12, client.as_str(), published.0, true),
+            Cause::LeaseOver(_) | Cause::ReconnectLeaseOver(_) | Cause::Replaced => {
+                (12, client.as_str(), published.0, true)
+            }
             _ => (3, client.as_str(), published.0, true),
         },
         EventKind::Health { client, healthy, .. } => (4, client.as_str(), u64::from(*healthy), false),
@@ -196,6 +198,7 @@ fn identify(event: &Event) -> (Option<u64>, bool) {
         EventKind::Configured(_) => (10, "", 0, false),
         EventKind::Member(address, change) => (11, address.as_str(), *change as u64, false),
         EventKind::Failover(site) => (13, site.as_deref().unwrap_or_default(), 0, false),
+        EventKind::Held { client, .. } => (14, client.as_str(), 0, false),
         EventKind::Inherited(_)
         | EventKind::Pushed { .. }
         | EventKind::Acknowledged { .. }
@@ -217,7 +220,7 @@ fn certainty(kind: &EventKind) -> u8 {
         Some(cause) if !cause.is_replicated() => 4,
         Some(cause) if *cause.origin().0 == Cause::Unknown => 1,
         Some(Cause::Told(_, Some(_))) => 3,
-        Some(Cause::LeaseOver(_) | Cause::Replaced | Cause::Committed(_)) => 2,
+        Some(Cause::LeaseOver(_) | Cause::ReconnectLeaseOver(_) | Cause::Replaced | Cause::Committed(_)) => 2,
         _ => 0,
     }
 }

@@ -90,9 +90,13 @@ impl Timeline {
                     let node = self.name(*node);
                     phrase!(language, "{node} was down or cut off.", "{node} 故障或失联。")
                 }
+                Cause::ReconnectLeaseOver(_) => {
+                    phrase!(language, "The lease of its former connection ended.", "它先前连接的租约已到期。")
+                }
                 _ => self.describe_end(cause),
             },
             EventKind::Ended { cause, .. } => self.describe_end(cause),
+            EventKind::Held { lease, cause, .. } => self.describe_hold(*lease, cause),
             EventKind::Failover(site) => describe_failover(language, site.as_deref()),
             EventKind::Checked { healthy, reason, by, .. } => {
                 let by = self.name(*by);
@@ -132,6 +136,34 @@ impl Timeline {
         }
     }
 
+    fn describe_hold(&self, lease: Millis, cause: &Cause) -> String {
+        let (language, lease) = (self.language, span(self.language, lease));
+        let why = match cause {
+            Cause::ReconnectLeaseOver(reason) => closed(language, *reason),
+            Cause::LeaseOver(node) => {
+                let node = self.name(*node);
+                phrase!(
+                    language,
+                    "Its client was connected to {node}, which stopped or did not answer.",
+                    "它的客户端连接的是 {node}，该节点已停止或没有响应。"
+                )
+            }
+            _ => phrase!(
+                language,
+                "Its heartbeat is late, and may be waiting for a node that does not answer.",
+                "它的心跳迟到，可能正在等待一个没有响应的节点。"
+            ),
+        };
+        language.join(&[
+            why,
+            phrase!(
+                language,
+                "It stays in the lists for {lease}, so that its client can come back.",
+                "它会在列表中保留 {lease}，以便客户端恢复。"
+            ),
+        ])
+    }
+
     /// Why a registration ended.
     pub fn describe_end(&self, cause: &Cause) -> String {
         let language = self.language;
@@ -148,6 +180,11 @@ impl Timeline {
                 )
             }
             Cause::Closed(reason) => closed(language, *reason),
+            Cause::ReconnectLeaseOver(reason) => {
+                let late =
+                    phrase!(language, "It was not registered again during its lease.", "它没有在租约期内重新注册。");
+                language.join(&[closed(language, *reason), late])
+            }
             Cause::Silence(millis) => {
                 let silence = span(language, *millis);
                 phrase!(
@@ -280,7 +317,7 @@ fn describe_health(language: Language, healthy: bool, cause: &Cause) -> String {
 
 fn closed(language: Language, reason: CloseReason) -> String {
     match reason {
-        CloseReason::TransportBroke => phrase!(
+        CloseReason::TransportBroke | CloseReason::ProxiedTransportBroke => phrase!(
             language,
             "The connection of its client broke: the process was killed or crashed, or the network failed.",
             "它的客户端连接中断：进程被杀死或崩溃，或者网络故障。"
@@ -298,11 +335,22 @@ fn closed(language: Language, reason: CloseReason) -> String {
             "Its client was too slow to read its pushes, so its connection was closed.",
             "它的客户端读取推送太慢，因此连接被关闭。"
         ),
-        CloseReason::PermissionsChanged => phrase!(
+        CloseReason::PermissionsChanged | CloseReason::Reauthorization => phrase!(
             language,
             "The permissions of its user changed, so the connection of its client was closed.",
             "它的用户权限发生变化，因此客户端的连接被关闭。"
         ),
+        CloseReason::ProxyOutage => phrase!(
+            language,
+            "The connection of its client broke together with others behind the same proxy.",
+            "它的客户端连接与同一代理后的其他连接同时中断。"
+        ),
+        CloseReason::Moved => {
+            phrase!(language, "Its client was asked to move to another node.", "它的客户端被要求迁移到另一个节点。")
+        }
+        CloseReason::Stalled => {
+            phrase!(language, "The connection of its client stalled, and then ended.", "它的客户端连接停滞，随后中断。")
+        }
         CloseReason::ShuttingDown => phrase!(language, "Its node stopped.", "它所在的节点已停止。"),
         CloseReason::NeverSetUp | CloseReason::Refused => {
             phrase!(language, "The connection of its client was refused.", "它的客户端连接被拒绝。")

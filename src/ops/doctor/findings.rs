@@ -1,6 +1,6 @@
 //! The diagnostics that one node runs, each with its advice.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, net::SocketAddr, sync::Arc, time::Duration};
 
 use roster_auth::Refusal;
 use roster_bridge::task::{BridgeReport, Direction};
@@ -10,7 +10,9 @@ use roster_engine::{
     node::MemberDetail,
     registry::{Service, Views},
 };
-use roster_model::{DEFAULT_GROUP, DEFAULT_NAMESPACE, Language, Millis, Origin, ServiceKey, limits, phrase};
+use roster_model::{
+    Attributes, DEFAULT_GROUP, DEFAULT_NAMESPACE, Language, Millis, Origin, Sdk, ServiceKey, limits, phrase,
+};
 use roster_wire::peer::MemberState;
 
 use crate::{
@@ -331,7 +333,7 @@ fn of_failing(language: Language, search: &SearchIndex, views: &Views) -> Vec<Fi
 fn of_long_name(language: Language, service: &Service) -> Option<Finding> {
     let (view, ServiceKey { namespace, group, name }) = (service.view(), &*service.key);
     let subscriptions = view.subscriptions();
-    let client = subscriptions.iter().find(|it| it.attributes().agent.starts_with("Nacos-Java-Client"))?;
+    let client = subscriptions.iter().find(|it| it.attributes().sdk() == Sdk::Java)?;
     let (ip, agent) = (client.client.id.host_port().0, &client.attributes().agent);
     let problem = phrase!(
         language,
@@ -344,6 +346,27 @@ fn of_long_name(language: Language, service: &Service) -> Option<Finding> {
         "如果这样的客户端在无法访问任何节点时启动，就找不到该服务。请使用更短的名称。"
     );
     Some(Finding::new(false, "long_name", problem, advice))
+}
+
+/// A client that has never acknowledged a push. `peer` is the address of its connection, which may be that of a proxy.
+fn of_ignored_pushes(language: Language, peer: SocketAddr, client: &Attributes) -> Finding {
+    let Attributes { agent, app, host } = client;
+    let host = if host.is_empty() { peer.ip().to_string() } else { host.to_string() };
+    let program = if app.is_empty() { agent.to_string() } else { format!("{app}, {agent}") };
+    let problem = phrase!(
+        language,
+        "the client at {host} ({program}) has never acknowledged a push, so it keeps old lists",
+        "位于 {host} 的客户端（{program}）从未确认推送，因此仍在使用旧列表"
+    );
+    let advice = match client.sdk() {
+        Sdk::Go => phrase!(
+            language,
+            "Upgrade nacos-sdk-go to 2.3.5 or later. Version 2.2.9 drops all pushes, and calls itself v2.2.7.",
+            "请将 nacos-sdk-go 升级到 2.3.5 或更高版本。2.2.9 会丢弃所有推送，且自称 v2.2.7。"
+        ),
+        _ => phrase!(language, "Look for errors in the log of its SDK.", "请在其 SDK 的日志中查找错误。"),
+    };
+    Finding::new(true, "pushes_ignored", problem, advice)
 }
 
 fn of_flapping(language: Language, FlappingInstance { service, address }: FlappingInstance) -> Finding {
@@ -424,6 +447,11 @@ impl Ops {
             of_group(language, &group).into_iter().chain(group.member.and_then(|member| of_version(language, &member))),
         );
         all.extend(self.bridges.reports().into_iter().filter_map(|report| of_bridge(language, report)));
+        let tick = runtime.clock().tick();
+        let ignoring = self.connections.all().into_iter().filter_map(|connection| {
+            Some(of_ignored_pushes(language, connection.peer(), &connection.ignoring_pushes(tick)?))
+        });
+        all.extend(BTreeSet::from_iter(ignoring).into_iter().take(NAMED));
         let refusals = self.authorizer.refusals();
         all.extend(refusals.iter().filter_map(|refusal| of_refusal(language, time, refusal)).take(NAMED));
         let now = Duration::from_millis(time);

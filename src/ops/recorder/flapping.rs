@@ -2,7 +2,7 @@
 
 use std::{collections::HashMap, io, sync::Arc};
 
-use roster_model::{Address, Cause, Event, EventKind, Millis, ServiceKey};
+use roster_model::{Address, Cause, CloseReason, Event, EventKind, Millis, ServiceKey};
 
 use crate::recorder::{FlightRecorder, segments::SegmentSnapshot};
 
@@ -21,7 +21,10 @@ pub(crate) struct FlappingInstance {
 /// Whether this event ends one absence or begins it. Each absence has only one such event.
 fn is_absence(kind: &EventKind) -> bool {
     match kind {
-        EventKind::Ended { cause, .. } => !matches!(cause.origin().0, Cause::Replaced | Cause::Instead),
+        EventKind::Ended { cause, .. } => !matches!(
+            cause.origin().0,
+            Cause::Replaced | Cause::Instead | Cause::ReconnectLeaseOver(CloseReason::Moved)
+        ),
         EventKind::Health { healthy, .. } | EventKind::Checked { healthy, .. } => *healthy,
         _ => false,
     }

@@ -13,6 +13,7 @@ mod listener_table;
 mod login;
 mod outbound;
 mod request_id;
+mod route;
 mod table;
 mod watches;
 mod xds_acks;
@@ -28,6 +29,7 @@ use std::{
 
 pub use budget::{BudgetError, ReadGuard, Reservation};
 use compact_str::CompactString;
+use hyper::http::uri::Authority;
 pub use idle_ejector::Liveness;
 pub use listen::listen;
 pub use listener_table::{HeldContent, ListeningClient};
@@ -35,12 +37,21 @@ pub(crate) use listener_table::{ListenerEntry, ListenerTable};
 pub use login::ConnectionLogin;
 pub use outbound::{Outbound, OutboundBody, payload};
 use parking_lot::{Mutex, MutexGuard};
-use roster_model::{Attributes, ClientId, CloseReason, Recipient, Tick};
+use roster_model::{Attributes, ClientId, CloseReason, Millis, Recipient, Sdk, Tick};
 pub use table::{ConnectionSettings, Connections, Limits, SetupError, TransportGuard};
 use tokio::sync::Notify;
 pub use watches::{KeyWatch, KeyWatches};
 pub use xds_acks::DiscoveryReader;
 pub(crate) use xds_acks::DiscoveryReaders;
+
+/// SDKs send a health check at most 10 s after their last message. After a longer silence they may have given up the connection.
+const STALL_MILLIS: Millis = 11_000;
+/// If the path works again, the end of such a connection arrives within this time after the messages that were stuck.
+const AFTER_STALL_MILLIS: Millis = 5_000;
+/// How long an SDK may need to obey a `ConnectResetRequest`. It first connects elsewhere, which may run into timeouts.
+const RESET_MILLIS: Millis = 15_000;
+/// A client that has acknowledged nothing so long after its first push does not understand pushes.
+const FIRST_ACK_MILLIS: Millis = 10_000;
 
 /// One accepted transport (a TCP connection). It identifies the client: all calls on it come from the same client.
 #[derive(Debug)]
@@ -50,6 +61,12 @@ pub struct Connection {
     local: SocketAddr,
     accepted: Tick,
     last_active: AtomicU64,
+    /// Until this tick, the end of the connection is taken for the result of a stall.
+    stalled_until: AtomicU64,
+    /// Until this tick, it is taken for the result of a `ConnectResetRequest`.
+    reset_until: AtomicU64,
+    /// The tick by which the client must have acknowledged a push: 0 before the first push, and the maximum after the first ack.
+    first_ack_due: AtomicU64,
     /// Tick when the last unanswered detection request was sent; 0 for none.
     detected: AtomicU64,
     /// The client opened a stream, so it will send a set-up.
@@ -97,7 +114,31 @@ impl Connection {
 
     /// Records that the client sent something.
     pub fn touch(&self, now: Tick) {
-        self.last_active.store(now.0, Ordering::Relaxed);
+        if now.since(Tick(self.last_active.swap(now.0, Ordering::Relaxed))) > STALL_MILLIS {
+            self.stalled_until.store((now + AFTER_STALL_MILLIS).0, Ordering::Relaxed);
+        }
+    }
+
+    /// Why the client or its network ended the connection. `seen` is how its stream ended, and `dialed` the `:authority` of that.
+    pub fn close_reason(&self, now: Tick, seen: CloseReason, dialed: Option<&Authority>) -> CloseReason {
+        let ConnectionPhase::Registered { client, .. } = &*self.phase.lock() else { return seen };
+        self.touch(now);
+        if now.0 < self.reset_until.load(Ordering::Relaxed) {
+            CloseReason::Moved
+        } else if now.0 < self.stalled_until.load(Ordering::Relaxed) && client.sdk() != Sdk::Other {
+            CloseReason::Stalled
+        } else if seen == CloseReason::TransportBroke && !route::is_direct(self.peer, self.local, dialed, &client.host)
+        {
+            CloseReason::ProxiedTransportBroke
+        } else {
+            seen
+        }
+    }
+
+    /// How the client describes itself, if it has got pushes for a while and never acknowledged one.
+    pub fn ignoring_pushes(&self, now: Tick) -> Option<Attributes> {
+        let ConnectionPhase::Registered { client, .. } = &*self.phase.lock() else { return None };
+        (1..=now.0).contains(&self.first_ack_due.load(Ordering::Relaxed)).then(|| client.clone())
     }
 
     /// Records that the client uses the transport for plain HTTP.

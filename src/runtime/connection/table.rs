@@ -5,7 +5,7 @@ use std::{
     net::{IpAddr, SocketAddr},
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -15,7 +15,7 @@ use roster_engine::{
     node::{Input, NodeError, Reply},
     push::Push,
 };
-use roster_model::{Attributes, ClientId, CloseReason, ConfigKey, Millis, ServiceKey, Tick};
+use roster_model::{Attributes, ClientId, CloseReason, ConfigKey, Millis, Sdk, ServiceKey, Tick};
 use roster_wire as wire;
 use thiserror::Error;
 use tokio::sync::Notify;
@@ -24,14 +24,17 @@ use tonic::Status;
 use crate::{
     Party, Runtime,
     connection::{
-        BudgetError, Connection, ConnectionPhase, DiscoveryReaders, KeyWatches, ListenerTable, Liveness, Outbound,
-        Reservation,
+        BudgetError, Connection, ConnectionPhase, DiscoveryReaders, FIRST_ACK_MILLIS, KeyWatches, ListenerTable,
+        Liveness, Outbound, RESET_MILLIS, Reservation,
         budget::Budget,
         idle_ejector::{IdleAction, idle_action},
         request_id,
     },
     metrics::names,
 };
+
+/// The target of a reset for Go 2.3.5, which stays if none is named. It takes the next server of its list instead of an unknown one.
+const NEXT_SERVER: (&str, &str) = ("next.invalid", "8848");
 
 /// Limits for the number of connections. `None` for no limit.
 #[derive(Clone, Copy, Debug, Default)]
@@ -84,6 +87,8 @@ pub struct Connections {
     table: RwLock<ConnectionTable>,
     /// Number of request ids used so far for messages other than pushes.
     numbered: AtomicU64,
+    /// Number of transports so far. It wraps around.
+    accepted: AtomicU32,
     /// The request id of the last detection request of all clients, and when it was sent.
     detection_of_all: Mutex<Option<(u64, Tick)>>,
     /// Budget for requests and responses in progress on all connections.
@@ -131,6 +136,7 @@ impl Connections {
             settings,
             table: RwLock::default(),
             numbered: AtomicU64::new(0),
+            accepted: AtomicU32::new(0),
             detection_of_all: Mutex::default(),
             budget,
             config_watches: Arc::default(),
@@ -183,13 +189,17 @@ impl Connections {
     /// Creates the connection for a new transport.
     pub fn accept(self: &Arc<Self>, peer: SocketAddr, local: SocketAddr) -> TransportGuard {
         let now = self.runtime.clock().now();
+        let serial = self.accepted.fetch_add(1, Ordering::Relaxed);
         let connection = Connection {
-            id: ClientId::connection(now.wall, peer),
+            id: ClientId::connection(self.runtime.cluster().this.node, serial, now.wall, peer),
             peer,
             local,
             accepted: now.tick,
             last_active: AtomicU64::new(now.tick.0),
             detected: AtomicU64::new(0),
+            stalled_until: AtomicU64::new(0),
+            reset_until: AtomicU64::new(0),
+            first_ack_due: AtomicU64::new(0),
             stream_seen: AtomicBool::new(false),
             plain_http: AtomicBool::new(false),
             discovery: AtomicBool::new(false),
@@ -264,7 +274,7 @@ impl Connections {
             debug_assert!(gone.is_ok(), "the node never refuses a disconnect");
             // After an error SDKs reconnect at once. The Python SDK ignores a stream that ends without an error, and the C# SDK
             // fails after an error.
-            let orderly = client.agent.starts_with("Nacos-CSharp-Client");
+            let orderly = client.sdk() == Sdk::CSharp;
             outbound.end((!orderly).then(|| Status::unavailable("connection closed by server")));
             tracing::debug!(connection = %connection.id, reason = reason.name(), "disconnected");
         }
@@ -278,6 +288,9 @@ impl Connections {
         let Some(outbound) = connection.outbound() else {
             return;
         };
+        if connection.first_ack_due.load(Ordering::Relaxed) == 0 {
+            connection.first_ack_due.fetch_max((self.runtime.clock().tick() + FIRST_ACK_MILLIS).0, Ordering::Relaxed);
+        }
         if outbound.push(push).is_err() {
             tracing::warn!(connection = %connection.id, budget = self.settings.push_budget,
                 "disconnected a client that is too slow: more pushes wait for it than `push_connection_bytes` allows");
@@ -301,6 +314,9 @@ impl Connections {
                 }
             },
         };
+        if success {
+            connection.first_ack_due.store(u64::MAX, Ordering::Relaxed);
+        }
         self.runtime.handle(Input::Acked { client: connection.id.clone(), push, success })
     }
 
@@ -327,15 +343,23 @@ impl Connections {
         else {
             return false;
         };
+        connection.reset_until.store((self.runtime.clock().tick() + RESET_MILLIS).0, Ordering::Relaxed);
+        let target = target.or((Sdk::of(&connection.agent()) == Sdk::Go).then_some(NEXT_SERVER));
         let body = wire::connect_reset(self.next_request_id(), target, connection.id.as_str());
         self.send(&connection, &outbound, "ConnectResetRequest", body);
         true
     }
 
-    /// Asks clients to connect to another node until only `count` connections are left.
-    pub fn reset_surplus(&self, count: usize, target: Option<(&str, &str)>) {
-        for (id, _) in self.list().iter().skip(count) {
-            self.reset(id, target);
+    /// Asks clients to connect to another node until only `count` connections are left. They get the `targets` in turn, each a host
+    /// and its main port. The oldest connections go first, so a client that has just come back is not moved again.
+    pub fn reset_surplus(&self, count: usize, targets: &[(&str, &str)]) {
+        let (mut all, mut targets) = (self.all(), targets.iter().copied().cycle());
+        let surplus = all.len().saturating_sub(count);
+        all.retain(|connection| count == 0 || Sdk::of(&connection.agent()).obeys_resets());
+        // Clients that did not obey the last time come after all others.
+        all.sort_by_cached_key(|connection| (connection.reset_until.load(Ordering::Relaxed), connection.accepted));
+        for connection in all.iter().take(surplus) {
+            self.reset(&connection.id, targets.next());
         }
     }
 

@@ -7,6 +7,7 @@ mod certificates;
 mod cluster;
 mod dns;
 mod duration_setting;
+mod lease;
 mod raw;
 #[cfg(test)]
 mod raw_test;
@@ -72,4 +73,6 @@ pub struct ServerSettings {
     pub dns: Option<DnsSettings>,
     /// When the node stops, it closes its connections gradually over this time.
     pub shutdown_grace: Duration,
+    /// The pause between two rounds of automatic rebalancing. None if it is off.
+    pub rebalance_interval: Option<Duration>,
 }

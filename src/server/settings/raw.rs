@@ -18,7 +18,7 @@ use roster_api::{
 use roster_auth::AuthMode;
 use roster_bridge::KubernetesScope;
 use roster_cluster::raft;
-use roster_engine::{configs::ConfigLimits, membership::MemberSettings, node, push, registry};
+use roster_engine::{configs::ConfigLimits, distro::LeaseSettings, membership::MemberSettings, node, push, registry};
 use roster_model::{ClusterVersion, ContextPath, DEFAULT_NAMESPACE, HostPort, Millis, PEER_OFFSET, limits};
 use roster_ops::recorder::RecorderSettings;
 use roster_runtime::{
@@ -27,6 +27,7 @@ use roster_runtime::{
 };
 use serde::Deserialize;
 
+use super::lease::{SdkLeaseSetting, override_leases};
 use crate::server::settings::{
     ClusterSettings, ListSetting, MemberRoute, OptionalSetting, SecretSetting, ServerSettings, SettingsError, TlsMode,
     TlsSettings,
@@ -151,8 +152,8 @@ settings! {
     peer_heartbeat: DurationSetting = DurationSetting(Duration::from_millis(500)), SHORT_POSITIVE;
     /// Suspect a node after this long without a heartbeat [default: 2s]
     peer_suspect: DurationSetting = DurationSetting(Duration::from_secs(2)), SHORT_POSITIVE;
-    /// While starting, wait at most this long for the instances that other nodes know [default: 35s]
-    loading_limit: DurationSetting = DurationSetting(Duration::from_secs(35));
+    /// While starting, wait at most this long for the instances that other nodes know [default: 55s]
+    loading_limit: DurationSetting = DurationSetting(Duration::from_secs(55));
     /// Timeout for changes of persistent instances; SDKs give up after 3s [default: 2500ms]
     write_deadline: DurationSetting = DurationSetting(Duration::from_millis(2_500)), SHORT_POSITIVE;
     /// Interval between heartbeats of the Raft leader [default: 200ms]
@@ -169,6 +170,14 @@ settings! {
     [Some("Registry and pushes")]
     /// At most this percentage of a service may expire within 10s; the rest expires up to 3m later; 0 for no limit [default: 0]
     self_preservation: u8 = 0, 0..=100;
+    /// How long instances stay after the node of their client is down, by SDK [default: java=30s,go=20s,python=55s,rust=40s,
+    /// csharp=35s,other=35s]
+    node_lease: ListSetting<SdkLeaseSetting> = ListSetting::default();
+    /// How long instances stay after a node or a proxy ended their connection, by SDK; at most node_lease [default: java=10s,go=10s,
+    /// python=40s,rust=25s,csharp=35s,other=35s]
+    reconnect_lease: ListSetting<SdkLeaseSetting> = ListSetting::default();
+    /// How long an instance over HTTP may miss heartbeats while a node is silent, unless it sets its own timeouts [default: 65s]
+    heartbeat_lease: DurationSetting = DurationSetting(Duration::from_millis(LeaseSettings::DEFAULT.heartbeat)), SHORT;
     /// Addresses for health checks: loopback, remote (all but loopback and link-local ones) or all [default: all if host is a
     /// loopback address, otherwise remote]
     probe_targets: OptionalSetting<ProbeTargets> = OptionalSetting(None);
@@ -204,6 +213,8 @@ settings! {
     max_connections: usize = 0;
     /// Limit for client connections from one IP address; 0 for no limit [default: 0]
     max_connections_per_ip: usize = 0;
+    /// After each such interval, move a few clients from the nodes with too many connections; 0s for never [default: 30s]
+    rebalance_interval: DurationSetting = DurationSetting(Duration::from_secs(30));
     /// When the node stops, close its connections gradually over this long [default: 1s]
     shutdown_grace: DurationSetting = DurationSetting(Duration::from_secs(1)), SHORT;
 
@@ -304,6 +315,12 @@ impl CompleteSettings {
             self.http_timeout.0 <= self.write_deadline.0,
             "http_timeout",
             "must be longer than write_deadline; otherwise a request times out before its write has failed or succeeded",
+        )?;
+        let LeaseSettings { node, reconnect, .. } = self.leases();
+        refuse(
+            reconnect.at_most(&node) != reconnect,
+            "reconnect_lease",
+            "must not be longer than node_lease of the same SDK",
         )?;
         let origins = &self.cors_origins.0;
         refuse(
@@ -417,6 +434,12 @@ impl CompleteSettings {
         }
     }
 
+    fn leases(&self) -> LeaseSettings {
+        let node = override_leases(LeaseSettings::DEFAULT.node, &self.node_lease.0);
+        let reconnect = override_leases(LeaseSettings::DEFAULT.reconnect.at_most(&node), &self.reconnect_lease.0);
+        LeaseSettings { node, reconnect, heartbeat: millis(self.heartbeat_lease) }
+    }
+
     fn raft(&self) -> raft::RaftSettings {
         raft::RaftSettings {
             write_deadline: self.write_deadline.0,
@@ -431,7 +454,7 @@ impl CompleteSettings {
 
     fn into_settings(mut self, tls: Option<TlsSettings>, cluster: ClusterSettings) -> ServerSettings {
         let limit = |limit: usize| (limit > 0).then_some(limit);
-        let (recorder, registry, raft) = (self.recorder(), self.registry(), self.raft());
+        let (recorder, registry, raft, leases) = (self.recorder(), self.registry(), self.raft(), self.leases());
         ServerSettings {
             recorder,
             probe_targets: self.probe_targets.0.unwrap_or(ProbeTargets::default_for(self.host)),
@@ -454,6 +477,7 @@ impl CompleteSettings {
                     sync_window: millis(self.sync_window),
                 },
                 configs: ConfigLimits { one: self.config_bytes, all: self.config_total_bytes },
+                leases,
                 loading_limit: millis(self.loading_limit),
                 self_preservation: Some(self.self_preservation).filter(|percent| *percent > 0),
                 trace: recorder.is_some(),
@@ -491,6 +515,7 @@ impl CompleteSettings {
             http_idle: self.http_idle.0,
             dns: None,
             shutdown_grace: self.shutdown_grace.0,
+            rebalance_interval: Some(self.rebalance_interval.0).filter(|interval| !interval.is_zero()),
         }
     }
 }

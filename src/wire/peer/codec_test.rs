@@ -25,7 +25,7 @@ fn text() -> impl Strategy<Value = String> {
 fn client() -> impl Strategy<Value = ClientId> {
     prop_oneof![
         "[0-9.]{1,15}".prop_map(|ip| ClientId::address(&ip, 8080)),
-        any::<u64>().prop_map(|at| ClientId::connection(at, ([10, 0, 0, 1], 80).into())),
+        any::<u64>().prop_map(|at| ClientId::connection(NodeId(1), 0, at, ([10, 0, 0, 1], 80).into())),
     ]
 }
 
@@ -267,7 +267,7 @@ fn example() -> PublicationState {
 fn examples() -> [PublicationState; 3] {
     let of = |name: &str, publication| {
         let id = PublicationId {
-            client: ClientId::connection(7, ([10, 0, 0, 7], 80).into()),
+            client: "7_10.0.0.7_80".into(),
             service: Arc::new(ServiceKey::new("dev", "g", name).expect("legal")),
         };
         PublicationState { id, lease: None, publication, ..example() }

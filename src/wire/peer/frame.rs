@@ -8,7 +8,7 @@ use roster_model::{HybridTime, PublicationId, SteadyTime, Version, limits};
 use crate::{
     peer::{
         Bucket, BucketContents, DIGEST_BUCKETS, Digest, Heartbeat, MemberGossip, MemberState, Message, MessageError,
-        Phase, decode_life, encode_life,
+        Phase, decode_client, decode_life, encode_life,
         error::{at_most, text},
         health_status::{decode_status, encode_status},
         state::{
@@ -45,6 +45,9 @@ pub fn encode(message: &Message) -> proto::Frame {
                 version: version.map(encode_version),
             };
             FrameMessage::Want(proto::Want { wanted: wanted.iter().map(one).collect() })
+        }
+        Message::ConnectionBroke(client) => {
+            FrameMessage::ConnectionBroke(proto::ConnectionBroke { client: client.to_string() })
         }
         Message::LeaveTaken => FrameMessage::LeaveTaken(proto::LeaveTaken {}),
         Message::HealthStatuses(statuses) => FrameMessage::HealthStatuses(proto::HealthStatuses {
@@ -87,6 +90,7 @@ pub fn decode(frame: proto::Frame) -> Result<Message, MessageError> {
             let wanted = want.wanted.into_iter().map(one).collect::<Result<_, MessageError>>()?;
             Message::Want { wanted }
         }
+        FrameMessage::ConnectionBroke(broke) => Message::ConnectionBroke(decode_client(&broke.client)?),
         FrameMessage::LeaveTaken(_) => Message::LeaveTaken,
         FrameMessage::HealthStatuses(told) => {
             at_most(limits::HEALTH_STATUSES, "health statuses", told.statuses.len())?;

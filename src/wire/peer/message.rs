@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use compact_str::CompactString;
 use roster_model::{
-    HybridTime, Incarnation, InstanceHealth, Millis, NodeId, PublicationId, PublicationState, SteadyTime, Version,
+    ClientId, HybridTime, Incarnation, InstanceHealth, Millis, NodeId, PublicationId, PublicationState, SteadyTime,
+    Version,
 };
 
 /// One message.
@@ -49,6 +50,8 @@ pub enum Message {
     LeaveTaken,
     /// What health checks found out, `limits::HEALTH_STATUSES` at most.
     HealthStatuses(Vec<InstanceHealth>),
+    /// The connection of a provider broke behind a proxy. It is not sent again if it is lost.
+    ConnectionBroke(ClientId),
 }
 
 /// A sign of life.

@@ -73,10 +73,9 @@ func obey(do func(words []string) (bool, error)) {
 	})
 }
 
-// settings tells the SDK the server, the login and the certificates.
-func settings(server string) vo.NacosClientParam {
-	host, port := split(server)
-	node := constant.ServerConfig{IpAddr: host, Port: port, ContextPath: os.Getenv("NACOS_CONTEXT_PATH")}
+// settings tells the SDK the servers, the login and the certificates.
+func settings(servers string) vo.NacosClientParam {
+	scheme := "http"
 	config := constant.ClientConfig{
 		Username:             os.Getenv("NACOS_USERNAME"),
 		Password:             os.Getenv("NACOS_PASSWORD"),
@@ -88,9 +87,16 @@ func settings(server string) vo.NacosClientParam {
 	}
 	if files := os.Getenv("NACOS_TLS"); files != "" {
 		constant.WithTLS(constant.TLSConfig{Enable: true, CaFile: files + "/ca.pem"})(&config)
-		constant.WithScheme("https")(&node)
+		scheme = "https"
 	}
-	return vo.NacosClientParam{ServerConfigs: []constant.ServerConfig{node}, ClientConfig: &config}
+	var nodes []constant.ServerConfig
+	for _, server := range strings.Split(servers, ",") {
+		host, port := split(server)
+		nodes = append(nodes, constant.ServerConfig{
+			Scheme: scheme, IpAddr: host, Port: port, ContextPath: os.Getenv("NACOS_CONTEXT_PATH"),
+		})
+	}
+	return vo.NacosClientParam{ServerConfigs: nodes, ClientConfig: &config}
 }
 
 type publisher struct {

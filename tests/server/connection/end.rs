@@ -1,10 +1,11 @@
-//! The ways in which a connection ends. Each of them removes the client's instances at once.
+//! The ways in which a connection ends, and what becomes of the client's instances.
 
 use serde_json::json;
+use tokio::time::{Duration, Instant, sleep};
 use tonic::Code;
 
 use super::{count, wait_for_push};
-use crate::support::{DEADLINE, Node, SETUP, Session, instance};
+use crate::support::{DEADLINE, Node, SETUP, Session, instance, named};
 
 async fn publisher(node: &Node, observer: &Session, service: &str) -> Session {
     let publisher = Session::connect(node).await;
@@ -36,6 +37,7 @@ async fn the_end_of_the_stream_removes_a_client_whose_transport_is_open() {
 #[tokio::test]
 async fn only_clients_that_do_not_answer_probes_are_disconnected() {
     let node = Node::start_with(|settings| {
+        settings.reconnect_lease = Some("java=100ms,other=100ms".parse().expect("leases"));
         settings.connection_scan = Some("20ms".parse().expect("a span"));
         settings.connection_idle = Some("50ms".parse().expect("a span"));
         settings.connection_detection_timeout = Some("400ms".parse().expect("a span"));
@@ -90,4 +92,50 @@ async fn a_stopping_node_ends_streams_with_an_error_so_that_sdks_reconnect() {
     let (java, csharp, stopped) = tokio::join!(java.stream.wait_end(), csharp.stream.wait_end(), stopped);
     assert_eq!((java, csharp), (Some(Code::Unavailable), Some(Code::Ok)));
     stopped.expect("in time");
+}
+
+#[tokio::test]
+async fn a_moved_client_keeps_its_instance_until_it_deregisters_over_its_next_connection() {
+    let node = Node::start_with(|settings| {
+        settings.node_lease = Some("other=4m".parse().expect("a lease"));
+        settings.reconnect_lease = settings.node_lease.clone();
+    })
+    .await;
+    let observer = Session::connect(&node).await;
+    let moved = publisher(&node, &observer, "moves").await;
+    node.ok("GET", &format!("/nacos/v2/core/loader/reloadClient?connectionId={}", moved.client.id().await)).await;
+    drop(moved);
+    let answer = wait_for_text(&node, "/roster/v1/explain?service=moves", "of moves is held since").await;
+    assert!(answer.contains("asked to move to another node. It stays in the lists"), "{answer}");
+    assert_eq!(count(&observer.client, "moves").await, 1);
+
+    let next = Session::connect(&node).await;
+    let body = named("moves", json!({"type": "deregisterInstance", "instance": instance(1)}));
+    next.client.call("InstanceRequest", body).await.expect("answered");
+    assert_eq!(count(&observer.client, "moves").await, 0);
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn doctor_names_a_client_that_never_acknowledges_a_push() {
+    let node = Node::start().await;
+    let (polite, quiet) = (Session::connect(&node).await, Session::quiet(&node).await);
+    let _provider = publisher(&node, &polite, "orders").await;
+    quiet.client.subscribe("orders", "").await;
+    let findings = wait_for_text(&node, "/roster/v1/doctor", "quiet:v1) has never acknowledged a push").await;
+    assert_eq!(findings.matches("pushes_ignored").count(), 1, "{findings}");
+    node.stop().await;
+}
+
+/// Asks until the response contains `text`, and returns it.
+async fn wait_for_text(node: &Node, path: &str, text: &str) -> String {
+    let began = Instant::now();
+    loop {
+        let (_, body) = node.http("GET", path).await;
+        if body.contains(text) {
+            return body;
+        }
+        assert!(began.elapsed() < 3 * DEADLINE, "{body}");
+        sleep(Duration::from_millis(100)).await;
+    }
 }

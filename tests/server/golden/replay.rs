@@ -181,7 +181,13 @@ impl<'a> Replay<'a> {
                 let target = target.map(|ip| (ip, text(line, "/body/serverPort")));
                 let told = self.node.server().connections().reset(&peer.id, target);
                 assert!(told, "the connection is there");
-                let ours = peer.heard("ConnectResetRequest").await;
+                let mut ours = peer.heard("ConnectResetRequest").await;
+                // Nacos names no target by itself, and then Go 2.3.5 does not move.
+                if ours["serverIp"] == "next.invalid" {
+                    ours.as_object_mut()
+                        .expect("an object")
+                        .retain(|name, _| !["connectionId", "serverIp", "serverPort"].contains(&name.as_str()));
+                }
                 let mut differences = Differences::default();
                 differences.keys("reset", &line["body"], &ours, true);
                 self.judge(line, &differences);

@@ -65,7 +65,8 @@ fn writes_that_need_the_raft_group_fail_with_the_reason() {
 }
 
 /// Parts of paths that are always served. They are about the node itself or about ephemeral instances.
-const INDEPENDENT: [&str; 21] = [
+const INDEPENDENT: [&str; 22] = [
+    "/ai/capabilities",
     "/roster/v1/cluster",
     "/roster/v1/access/",
     "/openapi.json",
@@ -113,9 +114,9 @@ fn a_node_that_is_catching_up_never_says_that_something_does_not_exist() {
             }
         }
         assert!(answered.is_empty(), "{} of {}:\n{}", answered.len(), all.len(), answered.join("\n"));
-        // Instances of connected clients are known, so these are served.
+        // The node knows this service. But APISIX asks another node only if all its reads fail.
         assert_eq!(ask(&target, "POST", "/nacos/v1/ns/instance?serviceName=own&ip=10.7.7.7&port=1").await.0, 200);
-        assert_eq!(ask(&target, "GET", "/nacos/v1/ns/instance/list?serviceName=own").await.0, 200);
+        assert_eq!(ask(&target, "GET", "/nacos/v1/ns/instance/list?serviceName=own").await.0, 503);
         node.handle(Input::Recovering(false)).expect("never refused");
         for (key, path) in &all {
             assert_ne!(ask(&target, "GET", path).await.0, 503, "{key}");

@@ -57,6 +57,8 @@ pub fn payload(kind: &str, body: impl Into<Bytes>) -> Payload {
 /// One connection to a node. To the node it is one client.
 pub struct RawClient {
     transport: Transport,
+    /// What the client says it has connected to. Unless that is the node, the node assumes a proxy.
+    origin: hyper::Uri,
     _driver: JoinSet<hyper::Result<()>>,
 }
 
@@ -70,13 +72,14 @@ impl RawClient {
     pub async fn open(port: u16) -> Self {
         let socket = TcpStream::connect(("127.0.0.1", port)).await.expect("the node accepts");
         socket.set_nodelay(true).expect("a TCP socket");
-        Self::over(socket).await.expect("the node speaks HTTP/2")
+        let origin = format!("http://127.0.0.1:{port}").parse().expect("a URL");
+        Self { origin, ..Self::over(socket).await.expect("the node speaks HTTP/2") }
     }
 
     /// Uses an open connection, for example one with TLS.
     pub async fn over(socket: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) -> hyper::Result<Self> {
         let (transport, driver) = transport::over(socket).await?;
-        Ok(Self { transport, _driver: driver })
+        Ok(Self { transport, origin: hyper::Uri::from_static(ORIGIN), _driver: driver })
     }
 
     /// The connection id that the node assigned.
@@ -102,7 +105,7 @@ impl RawClient {
     }
 
     pub async fn unary(&self, payload: Payload) -> Outcome {
-        let client = RequestClient::with_origin(self.transport.clone(), origin());
+        let client = RequestClient::with_origin(self.transport.clone(), self.origin.clone());
         let mut client = client.max_decoding_message_size(LONGEST);
         let answer = in_time(client.request(payload)).await?;
         Ok(Answer::read(answer.into_inner()))
@@ -110,7 +113,7 @@ impl RawClient {
 
     /// Sends a compressed message.
     pub async fn gzipped(&self, payload: Payload) -> Outcome {
-        let client = RequestClient::with_origin(self.transport.clone(), origin());
+        let client = RequestClient::with_origin(self.transport.clone(), self.origin.clone());
         let mut client = client.send_compressed(CompressionEncoding::Gzip);
         let answer = in_time(client.request(payload)).await?;
         Ok(Answer::read(answer.into_inner()))
@@ -118,7 +121,7 @@ impl RawClient {
 
     /// Sends any bytes to any path.
     pub async fn bytes(&self, path: &'static str, message: &'static [u8]) -> Outcome {
-        let mut client = Grpc::with_origin(self.transport.clone(), origin());
+        let mut client = Grpc::with_origin(self.transport.clone(), self.origin.clone());
         client.ready().await.map_err(|fault| Status::unavailable(fault.to_string()))?;
         let path = hyper::http::uri::PathAndQuery::from_static(path);
         let answer = in_time(client.unary(Request::new(Bytes::from_static(message)), path, BytesCodec)).await?;
@@ -153,20 +156,16 @@ impl RawClient {
 
     /// Opens a stream and sends one message. The stream is never read.
     pub async fn unread_stream(&self, first: Payload) -> Streaming<Payload> {
-        let mut client = BiRequestStreamClient::with_origin(self.transport.clone(), origin());
+        let mut client = BiRequestStreamClient::with_origin(self.transport.clone(), self.origin.clone());
         let outgoing = tokio_stream::once(first).chain(tokio_stream::pending());
         in_time(client.request_bi_stream(outgoing)).await.expect("a stream opens").into_inner()
     }
 
     /// Opens a stream. `ack` creates the answer to each message.
     pub async fn stream_acking(&self, ack: impl Fn(&super::Message) -> Option<Payload> + Send + 'static) -> BiStream {
-        let client = BiRequestStreamClient::with_origin(self.transport.clone(), origin());
+        let client = BiRequestStreamClient::with_origin(self.transport.clone(), self.origin.clone());
         BiStream::open(client.max_decoding_message_size(LONGEST), ack).await
     }
-}
-
-fn origin() -> hyper::Uri {
-    hyper::Uri::from_static(ORIGIN)
 }
 
 async fn in_time<T>(call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {

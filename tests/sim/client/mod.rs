@@ -51,9 +51,21 @@ impl Kind {
     /// The lease after the client lost its node. The simulation has its own values, to check those of the node.
     pub fn lease(self) -> Micros {
         match self {
-            Kind::Java | Kind::Go | Kind::CSharp => 15 * SECOND,
-            Kind::Rust => 20 * SECOND,
-            Kind::Python | Kind::Node | Kind::Eager => 35 * SECOND,
+            Kind::Java => 30 * SECOND,
+            Kind::Go => 20 * SECOND,
+            Kind::Rust => 40 * SECOND,
+            Kind::Python => 55 * SECOND,
+            Kind::CSharp | Kind::Node | Kind::Eager => 35 * SECOND,
+        }
+    }
+
+    /// The lease after a running node or a proxy ended its connection.
+    pub fn reconnect_lease(self) -> Micros {
+        match self {
+            Kind::Java | Kind::Go => 10 * SECOND,
+            Kind::Rust => 25 * SECOND,
+            Kind::Python => 40 * SECOND,
+            Kind::CSharp | Kind::Node | Kind::Eager => 35 * SECOND,
         }
     }
 
@@ -117,7 +129,7 @@ pub struct Client {
     fresh: bool,
     /// The last connection whose node died or left, and when.
     pub orphaned: Option<(u64, Micros)>,
-    /// The connections that it lost by a fault of its own network.
+    /// The connections that it lost although their node ran.
     pub blipped: Vec<u64>,
     /// When its node last died or left while everything was registered.
     pub bereft_at: Option<Micros>,

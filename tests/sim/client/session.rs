@@ -1,6 +1,7 @@
 //! Clients with a connection. They publish and subscribe again after they reconnect.
 
 use roster_engine::push::PushNo;
+use roster_model::CloseReason;
 
 use crate::{
     client::{Client, Content, Kind, Link, held::Offer},
@@ -18,6 +19,9 @@ impl Client {
     pub fn patience(&mut self) -> Micros {
         match self.kind {
             Kind::Eager => self.chance.within(3 * SECOND, 4 * SECOND),
+            Kind::Java => self.chance.within(12 * SECOND, 18 * SECOND),
+            Kind::Go => self.chance.within(3 * SECOND, 9 * SECOND),
+            Kind::Rust => self.chance.within(14 * SECOND, 20 * SECOND),
             _ => self.chance.within(8 * SECOND, 16 * SECOND),
         }
     }
@@ -93,7 +97,7 @@ impl Client {
             }
             Act::Mute(mute) => self.answers = (!mute).then(|| self.answers.unwrap_or(now)),
             Act::Roam(roams) => self.roams = *roams,
-            Act::Quit | Act::Die | Act::Begin | Act::Blip | Act::KeepUpdating => {}
+            Act::Quit | Act::Die | Act::Begin | Act::Blip | Act::Move | Act::KeepUpdating => {}
         }
     }
 }
@@ -127,6 +131,7 @@ impl World {
             Act::Begin => {}
             Act::Quit | Act::Die => self.stop_client(client, act == Act::Quit),
             Act::Blip => self.blip(client),
+            Act::Move => self.end_connection(client, CloseReason::Moved),
             Act::KeepUpdating => self.update(client),
             act => {
                 actor.want(now, &act);
@@ -163,9 +168,19 @@ impl World {
         if let Some((connection, host)) = connection.zip(host) {
             // Without a message, the host has to notice it with its probes.
             let silent = ended.chance.within(20 * SECOND, 25 * SECOND);
-            let after = if orderly { ended.delay() } else { silent };
-            self.later_at_host(after, host, AtHost::Close { connection });
+            let (after, reason) =
+                if orderly { (ended.delay(), CloseReason::TransportEnded) } else { (silent, CloseReason::Silent) };
+            self.later_at_host(after, host, AtHost::Close { connection, reason });
         }
+    }
+
+    /// A connection ends, and both sides are told.
+    pub fn end_connection(&mut self, client: usize, reason: CloseReason) {
+        let Link::Open { connection, host, .. } = self.clients[client].link else { return };
+        self.clients[client].blipped.push(connection);
+        let after = 2 * MILLI + self.clients[client].delay();
+        self.later_at_host(after, host, AtHost::Close { connection, reason });
+        self.later_at_client(after, client, AtClient::Lost { connection });
     }
 
     /// A connection ends, and neither side is told.
@@ -174,7 +189,7 @@ impl World {
         let Some((connection, host)) = cut.connection().zip(cut.host()) else { return };
         cut.blipped.push(connection);
         let found = cut.chance.within(20 * SECOND, 25 * SECOND);
-        self.later_at_host(found, host, AtHost::Close { connection });
+        self.later_at_host(found, host, AtHost::Close { connection, reason: CloseReason::Silent });
         let notices = self.clients[client].patience();
         self.later_at_client(notices, client, AtClient::Lost { connection });
     }
@@ -274,7 +289,7 @@ impl World {
             return;
         }
         self.note(|| format!("client {client} gives up its connection to host {host}"));
-        self.later_at_host(MILLI, host, AtHost::Close { connection });
+        self.later_at_host(MILLI, host, AtHost::Close { connection, reason: CloseReason::TransportEnded });
         self.lost(client);
     }
 

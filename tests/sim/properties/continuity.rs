@@ -5,8 +5,10 @@
 
 use std::collections::BTreeMap;
 
+use roster_model::CloseReason;
+
 use crate::{
-    client::Link,
+    client::{Client, Link, Publishing},
     event::{Micros, SECOND},
     forwarding::address_id,
     host::{DUTY_PERIOD, Entry, Host, Session},
@@ -131,24 +133,44 @@ fn lease_end(world: &World, (host, service, client): (usize, u8, usize), entry: 
     }
     let Link::Open { connection, host: owner, .. } = publisher.link else { return None };
     let session = world.hosts[owner].process.as_ref()?.sessions.get(&connection)?;
-    (session.id == entry.client).then(|| in_touch(owner) + publisher.kind.lease() - SLACK)
+    let is_everyday = world.plan.theme == Theme::Everyday;
+    (session.id == entry.client)
+        .then(|| if is_everyday { Micros::MAX } else { in_touch(owner) + publisher.kind.lease() - SLACK })
 }
 
-/// A host notices the end of a connection. If the network of the client caused that, the client looks like one that has ended,
-/// unless the host knows that it has registered again. A node without other members takes each closed connection for an end.
-pub fn closing(world: &mut World, host: usize, connection: u64, session: &Session) {
-    // It may have got its first member at the end of a pause, before it read its connections.
+/// A host notices the end of a connection. If the client did not close it, its instances get the reconnect lease.
+pub fn closing(world: &mut World, host: usize, reason: CloseReason, session: &Session) {
+    // A node without other members does not notice its pauses. It may have got its first member at the end of one.
     let was_alone = world.hosts[host].is_alone() || world.hosts[host].alone_until == world.now;
-    if !was_alone && !world.clients[session.client].blipped.contains(&connection) {
-        return;
+    let lease = match reason {
+        CloseReason::ProxiedTransportBroke if !world.oracle.outage_witnesses.contains(&host) => 0,
+        CloseReason::TransportEnded if was_alone => 0,
+        CloseReason::TransportEnded => return,
+        _ if world.plan.theme == Theme::Everyday => return,
+        _ => world.clients[session.client].kind.reconnect_lease() - SLACK,
+    };
+    let end = world.now + lease;
+    for (_, claim) in world.properties.continuity.0.iter_mut().filter(|((.., client), _)| *client == session.client) {
+        (claim.until, claim.everywhere_until) = (claim.until.min(end), claim.everywhere_until.min(end));
     }
-    for service in 0..world.plan.services {
-        let view = world.hosts[host].view(service);
-        let own: Vec<&Entry> = view.iter().filter(|entry| is_of(world, session.client, entry)).collect();
-        if own.is_empty() || own.iter().any(|entry| entry.client == session.id) {
-            world.properties.continuity.0.retain(|(_, of, client), _| (*of, *client) != (service, session.client));
-        }
-    }
+}
+
+/// Notes which hosts must recognize a restart of the proxy: those that lose two providers. The others depend on reports, and
+/// this network may delay those for longer than a single dead provider may stay listed.
+pub fn proxy_restarts(world: &mut World) {
+    let is_known = |one: &Publishing| {
+        one.wanted.is_some() && one.confirmed.is_some() && one.answered.is_some_and(|at| at + SECOND < world.now)
+    };
+    let providers = world.clients.iter().filter(|client| client.publishes.values().any(is_known));
+    let is_open = |client: &&Client| {
+        client.host().zip(client.connection()).is_some_and(|(host, connection)| {
+            world.hosts[host].paused == 0
+                && world.hosts[host].process.as_ref().is_some_and(|process| process.sessions.contains_key(&connection))
+        })
+    };
+    let hosts: Vec<usize> = providers.filter(is_open).filter_map(Client::host).collect();
+    let knows_two = |host: &usize| hosts.iter().filter(|other| *other == host).count() > 1;
+    world.oracle.outage_witnesses = (0..world.hosts.len()).filter(knows_two).collect();
 }
 
 /// A process or a disk is gone. Usually only the disk of its owner has an instance. If that disk is lost, the others need time to

@@ -15,7 +15,7 @@ mod versions;
 mod watched;
 mod written;
 
-pub use continuity::{closing, host_lost, look as changed};
+pub use continuity::{closing, host_lost, look as changed, proxy_restarts};
 pub use probes::probed;
 use roster_model::{Millis, limits};
 pub use stamps::dropped;

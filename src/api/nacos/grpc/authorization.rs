@@ -5,7 +5,7 @@ use std::{collections::HashMap, sync::Arc};
 use axum::http::{Extensions, HeaderMap};
 use roster_auth::{AuthError, Authorized, Authorizer, Credentials, Principal};
 use roster_engine::acl::{AccessTarget, OperationId, Protected};
-use roster_model::limits;
+use roster_model::{Sdk, limits};
 use roster_runtime::connection::Connection;
 use roster_wire as wire;
 use roster_wire::{InstanceOperation, PersistentInstanceOperation, Request, RequestError, RequestType};
@@ -25,7 +25,7 @@ pub(crate) fn authorize(
     }
     let request = wire::decode(kind, body)?;
     let operation = match &request {
-        Request::Instance(_, InstanceOperation::Deregister)
+        Request::Instance(_, InstanceOperation::Deregister(_))
         | Request::PersistentInstance(_, PersistentInstanceOperation::Deregister { .. }) => {
             OperationId::DeregisterInstance
         }
@@ -98,9 +98,10 @@ fn refused(why: &AuthError, agent: &str) -> RequestError {
     if let AuthError::Node(_) = why {
         return RequestError::state(300, why.to_string());
     }
-    let (go, rust) = (agent.starts_with("Nacos-Go-Client"), agent.starts_with("Nacos-Rust-Client"));
+    let sdk = Sdk::of(agent);
     let is_lasting = matches!(why, AuthError::Denied(_));
-    let refusal = if rust || (go && !is_lasting) { RequestError::state } else { RequestError::typed };
+    let refusal =
+        if sdk == Sdk::Rust || (sdk == Sdk::Go && !is_lasting) { RequestError::state } else { RequestError::typed };
     refusal(403, why.to_string())
 }
 

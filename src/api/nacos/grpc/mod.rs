@@ -84,6 +84,10 @@ impl Grpc {
             return self.call_unary(request, connection).await;
         }
         request.extensions_mut().insert(connection.clone());
+        // tonic does not pass the URI on to its handlers.
+        if let Some(dialed) = request.uri().authority().cloned() {
+            request.extensions_mut().insert(dialed);
+        }
         Box::pin(self.open_stream(request)).await
     }
 

@@ -56,6 +56,7 @@ impl UnaryService {
         let kind = payload.metadata.as_ref().and_then(|metadata| RequestType::of(&metadata.r#type));
         if kind == Some(RequestType::ServerCheck) {
             status::refused_in(self.connections.runtime().cluster().phase)?;
+            Box::pin(self.catch_up()).await.map_err(|_| Status::unavailable("the node is catching up"))?;
         }
         let credentials = authorization::credentials(payload.metadata.as_ref().map(|metadata| &metadata.headers));
         let principal = self.authorizer.authenticate(credentials, connection.peer().ip()).await;
@@ -180,8 +181,12 @@ impl UnaryService {
                 let what = WriteOperation::Register(Published::One(*instance));
                 self.write(connection, service, what).await.map(|_| wire::registered())
             }
-            wire::Request::Instance(service, InstanceOperation::Deregister) => {
-                self.write(connection, service, WriteOperation::Deregister).await.map(|_| wire::deregistered())
+            wire::Request::Instance(service, InstanceOperation::Deregister(named)) => {
+                let reply = self.write(connection, service.clone(), WriteOperation::Deregister).await?;
+                if let (Reply::Deregistered(false), Some(instance)) = (reply, named) {
+                    self.handle(Input::DeregisterHeld { client, service, instance })?;
+                }
+                Ok(wire::deregistered())
             }
             wire::Request::PersistentInstance(service, operation) => {
                 Box::pin(self.persist(principal, service, operation)).await
@@ -226,12 +231,18 @@ impl UnaryService {
                 Ok(wire::service_view(&ServiceInfo { service: &service, clusters: &clusters, list: &list }, None))
             }
             wire::Request::List { group, page, size } => {
-                let ask = |runtime: &Runtime| Ok(runtime.reader().complete()?.names(&group, page, size));
-                let (count, names) = self.read(ask).await.map_err(|rejection| refusal(&rejection))?;
+                // After an error, Spring Cloud Gateway 4.3.0 deletes all its located routes. So old names are better than none.
+                let _ = self.catch_up().await;
+                let (count, names) = self.runtime().reader().views().names(&group, page, size);
                 wire::service_list(count, &names, connection.message_limit())
                     .map_err(|bytes| too_long(connection, bytes, "Ask for fewer services in a page."))
             }
         }
+    }
+
+    /// Waits a moment for a node that is catching up. Fails if it still answers no reads.
+    async fn catch_up(&self) -> Result<(), NodeError> {
+        self.read(|runtime| runtime.reader().available().map(drop)).await
     }
 
     /// Reads from the node. If the node is still catching up with the cluster, this waits for up to [`CATCHING_UP`]. It usually

@@ -173,11 +173,22 @@ async fn a_node_that_is_catching_up_refuses_as_one_that_starts() {
         (body["subscribe"], body["pageNo"], body["pageSize"]) = (true.into(), 1.into(), 10.into());
         ["ServiceQueryRequest", "SubscribeServiceRequest", "ServiceListRequest"].map(|kind| (kind, body.clone()))
     };
-    for (kind, body) in ["store", "nobody"].into_iter().flat_map(reads) {
+    for (kind, body) in ["store", "nobody", "own"].into_iter().flat_map(reads) {
         let (class, code, message) = client.ask(kind, &body, "").await;
-        assert_eq!((class.as_str(), code), ("ErrorResponse", 300), "{kind}: {message}");
+        let expected = if kind == "ServiceListRequest" { ("ServiceListResponse", 0) } else { ("ErrorResponse", 300) };
+        assert_eq!((class.as_str(), code), expected, "{kind}: {message}");
     }
-    for (kind, body) in reads("own").into_iter().take(2) {
+    let check = || {
+        client.unary.request(
+            payload("ServerCheckRequest", String::new(), "{}".into()),
+            client.transport.connection(),
+            None,
+        )
+    };
+    assert!(check().await.is_err(), "new clients try another node");
+    runtime.handle(Input::Unavailable("it cannot catch up".into())).expect("never refused");
+    assert!(check().await.is_ok());
+    for (kind, body) in reads("own") {
         assert_eq!(client.ask(kind, &body, "").await.1, 0, "{kind} of what a client publishes");
     }
     // Whoever asks while it takes a moment is answered.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use futures_util::stream;
+use hyper::http::uri::Authority;
 use roster_engine::node::Reply;
 use roster_model::CloseReason;
 use roster_net::grpc::bi_request_stream_server;
@@ -44,6 +45,7 @@ impl bi_request_stream_server::BiRequestStream for BiStreamService {
             connection,
             outbound: outbound.clone(),
             main: false,
+            dialed: request.extensions().get().cloned(),
             _reading: reading,
         };
         // The response must start before the client sends a message: some SDKs wait for its headers.
@@ -62,6 +64,8 @@ struct InboundStream {
     outbound: Arc<Outbound>,
     /// Whether pushes are sent on this stream.
     main: bool,
+    /// The host and port that the client has connected to. They may be those of a proxy.
+    dialed: Option<Authority>,
     _reading: ReadGuard,
 }
 
@@ -80,7 +84,8 @@ impl InboundStream {
         };
         if self.main {
             // The client cannot receive pushes any more. Nacos would keep the connection, but here it is closed.
-            self.connections.close(&self.connection, reason);
+            let now = self.connections.runtime().clock().tick();
+            self.connections.close(&self.connection, self.connection.close_reason(now, reason, self.dialed.as_ref()));
         } else {
             self.outbound.end(end);
         }

@@ -100,7 +100,7 @@ fn summary(nodes: &[(CompactString, ConnectionsAnswer)], members: usize) -> Valu
 fn reload(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let given = call.single("count", "Integer")?;
     let count = NacosError::parsed(given.trim())?;
-    call.api.connections.reset_surplus(count, target(call)?);
+    call.api.connections.reset_surplus(count, target(call)?.as_slice());
     Ok(done(call.version).into())
 }
 
@@ -116,10 +116,7 @@ fn balance(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let factor = factor.map(NacosError::parsed::<f64>).transpose()?.unwrap_or(0.1);
     let (ops, version) = (call.api.ops.clone(), call.version);
     Ok(NextStep::wait(async move {
-        if !ops.balance_connections(factor).await {
-            let text = "not all nodes say how many connections they have; nothing was changed, try again later";
-            return Err(NacosError::unavailable(text.to_owned()));
-        }
+        ops.balance_connections(factor).await.map_err(|error| NacosError::unavailable(error.to_string()))?;
         Ok(done(version))
     }))
 }

@@ -24,7 +24,14 @@ pub(super) const ROUTES: &[Route] = &[
     Route::nacos(Get, "/v3/console/server/guide", V3, &GUIDE),
     Route::nacos(Get, "/v3/console/health/liveness", V3, &LIVENESS),
     Route::nacos(Get, "/v3/console/health/readiness", V3, &READINESS),
+    Route::nacos(Get, "/v3/client/ai/capabilities", V3, &AI_CAPABILITIES),
 ];
+
+/// Without this answer, Java 3.3.0 reports a network problem instead of a missing feature.
+const AI_CAPABILITIES: Operation = Operation::new(OperationId::GetAiCapabilities, |_| {
+    let capabilities = json!({"radV1": false, "mcp": false, "skill": false, "prompt": false, "agentSpec": false});
+    Ok(NacosAnswer::json(&json!({"schemaVersion": 1, "capabilities": capabilities})))
+});
 
 const STATE: Operation = Operation::new(OperationId::GetServerState, |call| Ok(NacosAnswer::json(&state(call))));
 

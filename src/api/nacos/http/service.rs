@@ -87,7 +87,7 @@ fn names(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let page = usize::try_from(page).unwrap_or(1).max(1);
     let size = usize::try_from(size).map_err(|_| NacosError::validation(format!("fromIndex(0) > toIndex({size})")))?;
     let group = call.authorize(call.group()?)?;
-    let (count, page) = call.api.reader(&group).complete()?.names(&group, page, size);
+    let (count, page) = call.api.reader(&group).available()?.names(&group, page, size);
     Ok(NacosAnswer::json(&json!({"count": count, names: page})))
 }
 

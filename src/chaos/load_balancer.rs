@@ -1,0 +1,55 @@
+//! A TCP proxy between clients and nodes. It has a port for each node, so clients still choose their node.
+
+use std::{io, sync::Arc};
+
+use tokio::{
+    io::copy_bidirectional,
+    net::{TcpListener, TcpStream},
+    sync::watch,
+    task::JoinSet,
+};
+
+use crate::client::ServerEndpoint;
+
+/// Forwards connections until it is dropped.
+pub(crate) struct LoadBalancer {
+    /// Its ports, in the order of the nodes.
+    pub endpoints: Arc<Vec<ServerEndpoint>>,
+    /// Each connection has a receiver, and ends with the next change.
+    resets: watch::Sender<()>,
+    _listeners: JoinSet<()>,
+}
+
+impl LoadBalancer {
+    pub(crate) async fn start(nodes: impl Iterator<Item = ServerEndpoint>) -> io::Result<Self> {
+        let (resets, mut endpoints, mut listeners) = (watch::Sender::new(()), Vec::new(), JoinSet::new());
+        for node in nodes {
+            let listener = TcpListener::bind("127.0.0.1:0").await?;
+            let (address, resets) = (node.uri.trim_start_matches("http://").to_owned(), resets.clone());
+            endpoints.push(ServerEndpoint { uri: format!("http://{}", listener.local_addr()?), ..node });
+            listeners.spawn(async move {
+                while let Ok((client, _)) = listener.accept().await {
+                    tokio::spawn(forward(client, address.clone(), resets.subscribe()));
+                }
+            });
+        }
+        Ok(Self { endpoints: Arc::new(endpoints), resets, _listeners: listeners })
+    }
+
+    /// Ends all connections, as a restart would. Returns their number.
+    pub(crate) fn reset(&self) -> usize {
+        let connections = self.resets.receiver_count();
+        self.resets.send_replace(());
+        connections
+    }
+}
+
+async fn forward(mut client: TcpStream, node: String, mut reset: watch::Receiver<()>) -> io::Result<()> {
+    let mut node = TcpStream::connect(node).await?;
+    client.set_nodelay(true)?;
+    node.set_nodelay(true)?;
+    tokio::select! {
+        copied = copy_bidirectional(&mut client, &mut node) => copied.map(drop),
+        _ = reset.changed() => Ok(()),
+    }
+}

@@ -1,0 +1,68 @@
+//! How long the instances of a client stay while it looks for another connection (decision 60).
+//!
+//! The defaults are the times that `tests/clients/faults` measures with the official SDKs, with a margin. `docs/clients.md` has them.
+
+use roster_model::{Millis, Sdk, limits};
+use strum::VariantNames;
+
+/// A lease for each SDK, in milliseconds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SdkLeases([Millis; Sdk::VARIANTS.len()]);
+
+impl SdkLeases {
+    /// For the SDKs that were not measured.
+    const UNMEASURED: Self = Self([35_000; Sdk::VARIANTS.len()]);
+
+    /// The same with another lease for one SDK.
+    #[must_use]
+    pub const fn with(mut self, sdk: Sdk, lease: Millis) -> Self {
+        self.0[sdk as usize] = lease;
+        self
+    }
+
+    /// The lease of one SDK.
+    pub const fn of(&self, sdk: Sdk) -> Millis {
+        self.0[sdk as usize]
+    }
+
+    /// The same, but no lease is longer than that of its SDK in `other`.
+    #[must_use]
+    pub fn at_most(&self, other: &Self) -> Self {
+        Self(std::array::from_fn(|sdk| self.0[sdk].min(other.0[sdk])))
+    }
+
+    pub(super) fn longest(&self) -> Millis {
+        self.0.into_iter().fold(0, Millis::max)
+    }
+}
+
+/// The leases of a node. All nodes of a cluster should have the same.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LeaseSettings {
+    /// After the node of a client is down. The node may be silent, so the client must first run into its timeouts.
+    pub node: SdkLeases,
+    /// After a running node lost a connection, and expects the client to come back. Not longer than `node`.
+    pub reconnect: SdkLeases,
+    /// How long a client over HTTP may be silent while a member is, in milliseconds. Its heartbeat may be waiting for that member.
+    pub heartbeat: Millis,
+}
+
+impl LeaseSettings {
+    /// The longest lease that can be set, in milliseconds. Tombstones must outlive two of them.
+    pub const MAX_MILLIS: Millis = limits::TOMBSTONE_MILLIS * 2 / 5;
+
+    /// The recommended leases.
+    pub const DEFAULT: Self = Self {
+        node: SdkLeases::UNMEASURED
+            .with(Sdk::Java, 30_000)
+            .with(Sdk::Go, 20_000)
+            .with(Sdk::Python, 55_000)
+            .with(Sdk::Rust, 40_000),
+        reconnect: SdkLeases::UNMEASURED
+            .with(Sdk::Java, 10_000)
+            .with(Sdk::Go, 10_000)
+            .with(Sdk::Python, 40_000)
+            .with(Sdk::Rust, 25_000),
+        heartbeat: 65_000,
+    };
+}

@@ -1,0 +1,104 @@
+//! Tells a failed proxy from a dead client behind it (decision 60).
+//!
+//! Both end a connection in the same way. But a proxy takes the connections of several providers with it. So the node waits a
+//! moment after the first one. The others may be at other nodes, which report them.
+
+use std::collections::BTreeSet;
+
+use compact_str::CompactString;
+use roster_model::{ClientId, Millis, Tick};
+
+use crate::{
+    registry::{Registry, ServiceNo},
+    task::DelayedTasks,
+};
+
+/// How long the node waits for a second provider. With the sync window and the push window, it must stay below half a second.
+const CORRELATION_MILLIS: Millis = 250;
+/// An outage ends when no connection has broken for so long.
+const OUTAGE_MILLIS: Millis = 1_000;
+/// The most ports that one process is expected to publish, as with Spring Cloud and Dubbo together.
+const PORTS_PER_PROCESS: usize = 2;
+/// The most connections over which one process is expected to publish.
+const CONNECTIONS_PER_PROCESS: usize = 8;
+
+/// What identifies the process behind a connection. The protocol has no id for it.
+#[derive(Debug)]
+pub(super) struct Provider {
+    /// Its SDK, the address that it names as its own, and the IP address of its instance.
+    machine: [CompactString; 3],
+    service: ServiceNo,
+    port: u16,
+}
+
+impl Provider {
+    /// Describes a client by its first instance. None if it publishes nothing.
+    pub(super) fn of(client: &ClientId, registry: &Registry) -> Option<Self> {
+        let client = registry.client_no(client)?;
+        let service = registry.next_published(client, None)?;
+        let publisher = registry.publisher(service, client)?;
+        let (ip, port) = publisher.instances().first().map(|first| (first.ip.clone(), first.port)).unwrap_or_default();
+        let attributes = publisher.client.attributes();
+        Some(Self { machine: [attributes.agent.clone(), attributes.host.clone(), ip], service, port })
+    }
+
+    /// Whether this connection and the `others` can belong to one process.
+    fn may_share_process(&self, others: &[Self]) -> bool {
+        let differs =
+            |other: &Self| other.machine != self.machine || (other.service == self.service && other.port != self.port);
+        let ports: BTreeSet<u16> = others.iter().chain([self]).map(|provider| provider.port).collect();
+        others.len() < CONNECTIONS_PER_PROCESS && ports.len() <= PORTS_PER_PROCESS && !others.iter().any(differs)
+    }
+}
+
+#[derive(Debug)]
+enum ProxyState {
+    /// So far, all broken connections can be of one process. `waiting` are those at this node.
+    Suspect {
+        providers: Vec<Provider>,
+        waiting: Vec<ClientId>,
+    },
+    Failed,
+}
+
+/// The proxies behind which connections have just broken, by their IP address.
+#[derive(Debug, Default)]
+pub(super) struct ProxyOutages(DelayedTasks<CompactString, ProxyState>);
+
+impl ProxyOutages {
+    /// Whether the proxy of a client is known to have failed.
+    pub(super) fn has_failed(&self, client: &ClientId) -> bool {
+        matches!(self.0.get(client.host_port().0.into()), Some(ProxyState::Failed))
+    }
+
+    /// Notes a broken connection of this node (`is_local`) or of another one. If the proxy has failed, returns the clients of this
+    /// node that it took with it.
+    pub(super) fn record(&mut self, now: Tick, client: &ClientId, provider: Provider, is_local: bool) -> Vec<ClientId> {
+        let proxy = CompactString::from(client.host_port().0);
+        let due = self.0.due(proxy.clone()).unwrap_or(now + CORRELATION_MILLIS);
+        let (mut providers, mut waiting, has_failed) = match self.0.remove(proxy.clone()) {
+            Some(ProxyState::Suspect { providers, waiting }) => (providers, waiting, false),
+            known => (Vec::new(), Vec::new(), known.is_some()),
+        };
+        waiting.extend(is_local.then(|| client.clone()));
+        if has_failed || !provider.may_share_process(&providers) {
+            self.0.add(proxy, ProxyState::Failed, now + OUTAGE_MILLIS);
+            return waiting;
+        }
+        providers.push(provider);
+        self.0.add(proxy, ProxyState::Suspect { providers, waiting }, due);
+        Vec::new()
+    }
+
+    /// Returns the clients behind one proxy whose connections broke alone. They are dead.
+    pub(super) fn pop_dead(&mut self, now: Tick) -> Vec<ClientId> {
+        match self.0.pop_due(now) {
+            Some((_, ProxyState::Suspect { waiting, .. })) => waiting,
+            Some((_, ProxyState::Failed)) | None => Vec::new(),
+        }
+    }
+
+    pub(super) fn next_due(&self) -> Option<Tick> {
+        self.0.next_due()
+    }
+}
