@@ -7,12 +7,9 @@
 //! - A removal names the successor that its sender knows, and is sent behind the state of that successor, in the same message.
 //! - A node that cannot know whether the client moved removes nothing. It *detaches* the publication, which gets a lease.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    iter,
-};
+use std::{collections::BTreeMap, iter};
 
-use roster_model::{Cause, ClientId, CloseReason, Incarnation, Instance, PublicationId, SteadyTime, Tick, limits};
+use roster_model::{Cause, ClientId, CloseReason, Incarnation, PublicationId, SteadyTime, Tick, limits};
 
 use crate::{
     distro::{Distro, Tombstone, ownership::Lease, record::RecordNo},
@@ -115,7 +112,7 @@ impl Distro {
         successors.find(|number| self.records.get(*number).location.is_some())
     }
 
-    /// A client of this node does not publish `ended` any more. Ends the leases of what it published before it moved, so that
+    /// A client of this node has ended or repeated a publication. Ends the leases of what it published before it moved, so that
     /// this is not shown again. Returns what the caller must remove from the registry.
     pub(crate) fn end_replaced(
         &mut self,
@@ -133,7 +130,7 @@ impl Distro {
         replaced
     }
 
-    /// The publications without a living owner that `own` hides completely, unless something shows that they are of another client.
+    /// The publications without a living owner that share an address with `own`, unless something shows that they are of another client.
     fn predecessors(
         &self,
         (service, own): (ServiceNo, &Publisher),
@@ -143,7 +140,6 @@ impl Distro {
         if self.orphans.is_empty() && members.out_of_touch().next().is_none() {
             return Vec::new();
         }
-        let addresses: BTreeSet<_> = own.instances().iter().map(Instance::address).collect();
         let connected = members.clock.at(own.client.since) + limits::STEADY_SKEW_MILLIS;
         // None if a node had several. A client has one connection at a time, so not all of them are its own.
         let mut by_owner: BTreeMap<Incarnation, Option<RecordNo>> = BTreeMap::new();
@@ -154,11 +150,10 @@ impl Distro {
             // Without a majority the death of the owner is not confirmed. If it returns, it corrects this.
             let is_lost =
                 is_orphan || (!other.client.id.is_address() && members.out_of_touch().any(|life| life == owner));
-            let is_covered = other.instances().iter().all(|instance| addresses.contains(&instance.address()));
             let served = owner.detached_since().or_else(|| self.served.get(&owner).copied());
             let were_both_connected = served.is_some_and(|served| served > connected);
             let is_same_client = other.client.attributes() == own.client.attributes() && !were_both_connected;
-            if is_lost && is_covered && is_same_client && other.order() < own.order() {
+            if is_lost && is_same_client && other.order() < own.order() {
                 by_owner.entry(owner).and_modify(|one| *one = None).or_insert(Some(number));
             }
         }

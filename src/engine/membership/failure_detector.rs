@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use compact_str::CompactString;
-use roster_model::{HybridTime, Incarnation, Millis, NodeId, Now, SteadyClock, SteadyTime, Tick, limits};
+use roster_model::{HybridTime, Incarnation, Millis, NodeId, Now, SteadyClock, Tick, limits};
 use roster_wire::peer::{Heartbeat, MemberGossip, MemberState, Message, Phase};
 
 use crate::{
@@ -70,7 +70,7 @@ pub struct Member {
     stale_since: Option<Tick>,
     /// When this node ran again after a pause. None once a heartbeat has come that the member sent after that. Until then its
     /// messages may have waited in the socket, and say nothing of the present.
-    backlog_until: Option<SteadyTime>,
+    backlog_until: Option<Tick>,
     /// The numbers of messages from it that are to be acknowledged once there is a stream to it.
     owed_acks: Vec<u64>,
     /// What it knows of the members that this node lacks.
@@ -310,7 +310,9 @@ impl Members {
         let before = member.peer.phase;
         let mut phase = before;
         if let Some(heartbeat) = heartbeat {
-            member.backlog_until.take_if(|resumed| heartbeat.steady + limits::STEADY_SKEW_MILLIS >= *resumed);
+            member
+                .backlog_until
+                .take_if(|resumed| heartbeat.steady + limits::STEADY_SKEW_MILLIS >= self.clock.at(*resumed));
             let misses: BTreeSet<NodeId> = heartbeat.missed.iter().copied().collect();
             for node in misses.difference(&member.misses) {
                 member.progress.scan(Some(*node), recent(time.saturating_sub(heartbeat.stale_for)));
@@ -378,7 +380,7 @@ impl Members {
             member.stale_since = member.stale_since.or(member.heard);
             (member.heard, member.missed_since) = (member.heard.map(|_| now), None);
             member.misses.clear();
-            member.backlog_until = Some(self.clock.at(now));
+            member.backlog_until = Some(now);
             member.progress.overslept(now, by);
         }
     }

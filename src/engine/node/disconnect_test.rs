@@ -54,6 +54,10 @@ fn a_connection_that_the_node_ended_leaves_one_lease() {
 #[test]
 fn a_single_process_behind_a_proxy_leaves_within_half_a_second() {
     let mut nodes = with_providers(&[(0, "web", 8080), (1, "dubbo", 20880), (0, "web", 8081)]);
+    let mut dubbo = one(20880);
+    dubbo.instances_mut()[0].metadata = [("dubbo".into(), "2.0.2".into())].into_iter().collect();
+    nodes.handle(1, Input::write(proxied(20880).as_str().into(), key("dubbo"), WriteOperation::Register(dubbo)));
+    nodes.pass(1_000);
     close(&mut nodes, 0, 8080, CloseReason::ProxiedTransportBroke);
     close(&mut nodes, 1, 20880, CloseReason::ProxiedTransportBroke);
     nodes.pass(500 - SETTINGS.push.window);
@@ -61,6 +65,15 @@ fn a_single_process_behind_a_proxy_leaves_within_half_a_second() {
     close(&mut nodes, 0, 8081, CloseReason::ProxiedTransportBroke);
     nodes.pass(500 - SETTINGS.push.window);
     assert_eq!(nodes.counts("web"), [0; 3], "the next one also died alone");
+}
+
+#[test]
+fn two_applications_on_one_host_are_two_providers() {
+    let mut nodes = with_providers(&[(0, "orders", 1), (1, "users", 2)]);
+    close(&mut nodes, 0, 1, CloseReason::ProxiedTransportBroke);
+    close(&mut nodes, 1, 2, CloseReason::ProxiedTransportBroke);
+    nodes.pass(RECONNECT_LEASE - 100);
+    assert_eq!([nodes.counts("orders"), nodes.counts("users")], [[1; 3]; 2]);
 }
 
 #[test]

@@ -3,22 +3,15 @@
 //! Both end a connection in the same way. But a proxy takes the connections of several providers with it. So the node waits a
 //! moment after the first one. The others may be at other nodes, which report them.
 
-use std::collections::BTreeSet;
-
 use compact_str::CompactString;
 use roster_model::{ClientId, Millis, Tick};
 
-use crate::{
-    registry::{Registry, ServiceNo},
-    task::DelayedTasks,
-};
+use crate::{registry::Registry, task::DelayedTasks};
 
 /// How long the node waits for a second provider. With the sync window and the push window, it must stay below half a second.
 const CORRELATION_MILLIS: Millis = 250;
 /// An outage ends when no connection has broken for so long.
 const OUTAGE_MILLIS: Millis = 1_000;
-/// The most ports that one process is expected to publish, as with Spring Cloud and Dubbo together.
-const PORTS_PER_PROCESS: usize = 2;
 /// The most connections over which one process is expected to publish.
 const CONNECTIONS_PER_PROCESS: usize = 8;
 
@@ -27,8 +20,10 @@ const CONNECTIONS_PER_PROCESS: usize = 8;
 pub(super) struct Provider {
     /// Its SDK, the address that it names as its own, and the IP address of its instance.
     machine: [CompactString; 3],
-    service: ServiceNo,
+
     port: u16,
+    /// A process may publish one port through Dubbo, and another one through Spring Cloud.
+    is_dubbo: bool,
 }
 
 impl Provider {
@@ -38,16 +33,22 @@ impl Provider {
         let service = registry.next_published(client, None)?;
         let publisher = registry.publisher(service, client)?;
         let (ip, port) = publisher.instances().first().map(|first| (first.ip.clone(), first.port)).unwrap_or_default();
+        let is_dubbo = publisher
+            .instances()
+            .iter()
+            .take(1)
+            .flat_map(|first| first.metadata.iter())
+            .any(|(key, _)| key.starts_with("dubbo"));
         let attributes = publisher.client.attributes();
-        Some(Self { machine: [attributes.agent.clone(), attributes.host.clone(), ip], service, port })
+        Some(Self { machine: [attributes.agent.clone(), attributes.host.clone(), ip], port, is_dubbo })
     }
 
     /// Whether this connection and the `others` can belong to one process.
     fn may_share_process(&self, others: &[Self]) -> bool {
-        let differs =
-            |other: &Self| other.machine != self.machine || (other.service == self.service && other.port != self.port);
-        let ports: BTreeSet<u16> = others.iter().chain([self]).map(|provider| provider.port).collect();
-        others.len() < CONNECTIONS_PER_PROCESS && ports.len() <= PORTS_PER_PROCESS && !others.iter().any(differs)
+        let differs = |other: &Self| {
+            other.machine != self.machine || (other.is_dubbo == self.is_dubbo && other.port != self.port)
+        };
+        others.len() < CONNECTIONS_PER_PROCESS && !others.iter().any(differs)
     }
 }
 

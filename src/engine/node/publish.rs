@@ -97,9 +97,14 @@ impl Node {
     ) -> Result<Reply, NodeError> {
         let published = self.generate_ids(now, service, content.instances_mut());
         let rank = self.rank(now, client, service, &content);
+        let is_batch = matches!(content, Published::Batch(_));
         let publication = Publication { published, rank, beating, content };
         let register = |registry: &mut Registry| registry.register(client, service, publication);
         let (service, client) = self.change(now, Cause::of_write(client), register)?;
+        // SDKs deregister a part of a batch by registering the rest. The whole batch may still be held from their last connection.
+        if is_batch && let Some(publisher) = self.registry.publisher(service, client) {
+            self.end_predecessors(now, service, &publisher);
+        }
         // Not left to the changes of the registry: the same content again is no change, but it may begin or stop to beat.
         if beating {
             self.beats.watch(now.tick, service, client, &self.registry);

@@ -153,14 +153,15 @@ fn a_node_that_was_cut_off_hears_of_the_new_registration_before_it_removes_the_o
 }
 
 #[test]
-fn a_batch_is_replaced_when_all_its_addresses_are_registered_again() {
-    for (again, left) in [(vec![1, 2, 3], 0), (vec![2, 1], 0), (vec![2], 2)] {
+fn a_batch_is_replaced_when_some_of_its_addresses_are_registered_again() {
+    for (again, held) in [(vec![1, 2, 3], 0), (vec![2, 1], 0), (vec![2], 0), (vec![3], 2)] {
         let mut nodes = Nodes::start(1);
         register(&mut nodes, 0, "old", batch(&[1, 2]));
         restart(&mut nodes, 0);
         register(&mut nodes, 0, "new", batch(&again));
+        assert_eq!(nodes.count(0, "s"), held + again.len(), "{again:?}");
         deregister(&mut nodes, 0, "new");
-        assert_eq!(nodes.count(0, "s"), left, "{again:?}");
+        assert_eq!(nodes.count(0, "s"), held, "{again:?}");
     }
 }
 

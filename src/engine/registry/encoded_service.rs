@@ -112,7 +112,7 @@ impl ListWriter {
         let json = view.serves(instance).then(|| self.next())?;
         let start = json.len();
         encode_host(json, key, instance, instance.healthy, !client.is_persistent());
-        let labels = RequiredLabels::new(view.common_labels(), |label| instance.metadata.get(label));
+        let labels = RequiredLabels::new(view.common_labels(), [instance]);
         let (bytes, hash) = (json.len() - start, FixedState::default().hash_one(&json[start..]));
         Some((bytes, Box::new(EncodedHost { address: address(instance), hash, healthy: instance.healthy, labels })))
     }

@@ -1,8 +1,10 @@
 //! Selectors of services: a subscriber gets the instances with the same labels, for example in the same zone (Nacos
 //! `LabelSelector`). Decision 43 says where the labels come from.
 
+use std::collections::BTreeMap;
+
 use compact_str::CompactString;
-use roster_model::{ClientId, Selector};
+use roster_model::{ClientId, Instance, Selector};
 
 use crate::registry::{ClientNo, Registry, Selection, ServiceNo, ServiceView, SharedPublisher, Views};
 
@@ -14,9 +16,18 @@ const SEARCHED: usize = 100;
 pub struct RequiredLabels(Box<[(CompactString, CompactString)]>);
 
 impl RequiredLabels {
-    /// These labels with their values. Empty if one has no value.
-    pub(super) fn new<'a>(labels: &[CompactString], value: impl Fn(&str) -> Option<&'a str>) -> Self {
-        let pairs: Option<_> = labels.iter().map(|label| Some((label.clone(), value(label)?.into()))).collect();
+    /// These labels, each with its value in the first instance that has it. Empty if one has no value.
+    pub(super) fn new<'a>(labels: &[CompactString], instances: impl IntoIterator<Item = &'a Instance>) -> Self {
+        let mut values: BTreeMap<&str, Option<&str>> = labels.iter().map(|label| (label.as_str(), None)).collect();
+        // One pass, because each search in metadata reads all of it.
+        for (key, value) in
+            instances.into_iter().take_while(|_| !labels.is_empty()).flat_map(|instance| instance.metadata.iter())
+        {
+            if let Some(found) = values.get_mut(key) {
+                found.get_or_insert(value);
+            }
+        }
+        let pairs: Option<_> = values.into_iter().map(|(label, value)| Some((label.into(), value?.into()))).collect();
         Self(pairs.unwrap_or_default())
     }
 
@@ -47,9 +58,9 @@ impl Views {
             return selection;
         }
         let published = self.publications_of(consumer);
-        let instances = || published.iter().flat_map(|publisher| publisher.instances()).take(SEARCHED);
+        let instances = published.iter().flat_map(|publisher| publisher.instances()).take(SEARCHED);
         // No instance has a label in common with a consumer without labels, so it gets all of them.
-        let labels = RequiredLabels::new(labels, |label| instances().find_map(|instance| instance.metadata.get(label)));
+        let labels = RequiredLabels::new(labels, instances);
         Selection { labels, ..selection }
     }
 

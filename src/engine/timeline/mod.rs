@@ -184,9 +184,7 @@ fn identify(event: &Event) -> (Option<u64>, bool) {
         EventKind::Changed { client, published, .. } => (2, client.as_str(), published.0, true),
         // The other nodes may end the lease of a registration before its client ends it.
         EventKind::Ended { client, published, cause, .. } => match cause.origin().0 {
-            Cause::LeaseOver(_) | Cause::ReconnectLeaseOver(_) | Cause::Replaced => {
-                (12, client.as_str(), published.0, true)
-            }
+            Cause::LeaseOver(_) | Cause::Replaced => (12, client.as_str(), published.0, true),
             _ => (3, client.as_str(), published.0, true),
         },
         EventKind::Health { client, healthy, .. } => (4, client.as_str(), u64::from(*healthy), false),

@@ -203,8 +203,8 @@ impl Timeline {
             }
             Cause::Replaced => phrase!(
                 language,
-                "Its client had registered again at another node, and then left.",
-                "它的客户端已在另一个节点重新注册，随后离开。"
+                "Its client had reconnected, and then replaced or ended this registration.",
+                "它的客户端已重新连接，随后替换或结束了此注册。"
             ),
             Cause::Unknown => phrase!(language, "Its node does not know it any more.", "它所在的节点已没有它的记录。"),
             Cause::Committed(by) => {

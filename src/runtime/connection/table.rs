@@ -2,6 +2,7 @@
 
 use std::{
     collections::HashMap,
+    hash::{BuildHasher as _, RandomState},
     net::{IpAddr, SocketAddr},
     sync::{
         Arc,
@@ -351,13 +352,16 @@ impl Connections {
     }
 
     /// Asks clients to connect to another node until only `count` connections are left. They get the `targets` in turn, each a host
-    /// and its main port. The oldest connections go first, so a client that has just come back is not moved again.
+    /// and its main port. Clients are chosen at random, because those that cannot move are often all of the same age.
     pub fn reset_surplus(&self, count: usize, targets: &[(&str, &str)]) {
         let (mut all, mut targets) = (self.all(), targets.iter().copied().cycle());
         let surplus = all.len().saturating_sub(count);
         all.retain(|connection| count == 0 || Sdk::of(&connection.agent()).obeys_resets());
+        let random = RandomState::new();
         // Clients that did not obey the last time come after all others.
-        all.sort_by_cached_key(|connection| (connection.reset_until.load(Ordering::Relaxed), connection.accepted));
+        all.sort_by_cached_key(|connection| {
+            (connection.reset_until.load(Ordering::Relaxed), random.hash_one(&connection.id))
+        });
         for connection in all.iter().take(surplus) {
             self.reset(&connection.id, targets.next());
         }
