@@ -70,8 +70,10 @@ impl Timeline {
             };
             let key = (place.clone(), client.clone());
             let is_copy = moment.kind.cause().is_some_and(Cause::is_replicated);
+            // After a long pause, a node hears of an end whose cause the others have forgotten.
+            let has_no_cause = moment.kind.cause().is_some_and(|cause| *cause.origin().0 == Cause::Unknown);
             let is_late = |(last, is_final): &(HybridTime, bool)| {
-                published <= *last && (*is_final || why == InstanceEndReason::Unknown)
+                published <= *last && (*is_final || has_no_cause || why == InstanceEndReason::Unknown)
             };
             if is_copy && ended.get(&key).is_some_and(is_late) {
                 continue;
