@@ -18,7 +18,7 @@ use tokio::{
 use crate::{client, dev::PORT_STEP, node_address::NodeAddress};
 
 /// How long to wait for a node to become ready. It is longer than `loading_limit`.
-const READY_TIMEOUT: Duration = Duration::from_secs(80);
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Interval between readiness checks.
 const READY_POLL: Duration = Duration::from_millis(100);
 /// How long to read the output of a node after its process ended.

@@ -70,8 +70,8 @@ pub use polling::Poll;
 pub use publish::{Write, WriteOperation};
 pub use reader::{ListSnapshot, Namespaces, Reader};
 use roster_model::{
-    Cause, ClusterVersion, HybridClock, HybridTime, Incarnation, Millis, NodeId, Now, Sdk, SharedClock, SteadyTime,
-    Tick, Version, WatchedName, limits,
+    Cause, ClusterVersion, HybridClock, HybridTime, Incarnation, Millis, NodeId, Now, SharedClock, SteadyTime, Tick,
+    Version, WatchedName, limits,
 };
 use strum::{IntoDiscriminant as _, VariantNames as _};
 
@@ -121,8 +121,7 @@ impl NodeSettings {
         member: MemberSettings::DEFAULT,
         configs: ConfigLimits { one: limits::CONFIG_BYTES, all: 256 << 20 },
         leases: LeaseSettings::DEFAULT,
-        // A shorter wait would leave out clients that may still come back.
-        loading_limit: LeaseSettings::DEFAULT.node.of(Sdk::Python),
+        loading_limit: 35_000,
         self_preservation: None,
         trace: false,
     };

@@ -152,8 +152,8 @@ settings! {
     peer_heartbeat: DurationSetting = DurationSetting(Duration::from_millis(500)), SHORT_POSITIVE;
     /// Suspect a node after this long without a heartbeat [default: 2s]
     peer_suspect: DurationSetting = DurationSetting(Duration::from_secs(2)), SHORT_POSITIVE;
-    /// While starting, wait at most this long for the instances that other nodes know [default: 55s]
-    loading_limit: DurationSetting = DurationSetting(Duration::from_secs(55));
+    /// While starting, wait at most this long for the instances that other nodes know [default: 35s]
+    loading_limit: DurationSetting = DurationSetting(Duration::from_secs(35));
     /// Timeout for changes of persistent instances; SDKs give up after 3s [default: 2500ms]
     write_deadline: DurationSetting = DurationSetting(Duration::from_millis(2_500)), SHORT_POSITIVE;
     /// Interval between heartbeats of the Raft leader [default: 200ms]
