@@ -6,7 +6,7 @@ START = 60  # seconds until a client is connected, while all others start too
 HEARD = 3  # seconds until a watcher hears of a change
 GONE = 6  # seconds until the instance of a killed client is gone
 BACK = 45  # seconds until a client is back after a restart of the node
-LEASE = 60  # seconds until a restarted node removes the instance of a client that does not come back
+LEASE = 80  # seconds until a restarted node removes the instance of a client that does not come back
 
 
 class Watch:
