@@ -1,6 +1,6 @@
 # Common commands. Every change must pass `make verify`.
 
-.PHONY: run verify verify-all test fix origins-measure bench fuzz sim chaos release audit
+.PHONY: run verify verify-all test fix book origins-measure bench fuzz sim chaos release audit
 
 run: ## start a node on this machine
 	cargo run --release -- server
@@ -18,6 +18,9 @@ test: ## the tests that only need Rust
 fix: ## format the code and apply the fixes of clippy
 	cargo fmt
 	cargo clippy --all-targets --fix --allow-dirty --allow-staged
+
+book: ## build the documentation into target/book, and check its links
+	.ci/book
 
 origins-measure: ## measure a migration and a link; BASELINE names the binary of an older release
 	cargo build --release --features load

@@ -25,7 +25,7 @@ RUN groupadd --gid 8848 roster \
 COPY --from=build /roster /usr/local/bin/roster
 USER 8848:8848
 WORKDIR /var/lib/roster
-# A container must listen on all addresses to be reachable. So clients need a login; see docs/security.md.
+# A container must listen on all addresses to be reachable. So clients need a login; see docs/guides/authentication.md.
 ENV ROSTER_HOST=0.0.0.0 \
     ROSTER_DATA=/var/lib/roster/data
 VOLUME /var/lib/roster

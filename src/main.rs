@@ -3,6 +3,8 @@
 mod manual;
 #[cfg(not(feature = "load"))]
 mod not_built;
+#[cfg(test)]
+mod reference_test;
 
 use std::{path::PathBuf, process::ExitCode};
 

@@ -17,21 +17,26 @@ const IMPURE: [&str; 6] =
 const EMPTY_NAMES: [&str; 5] = ["utils", "util", "common", "manager", "helper"];
 
 fn sources(root: &str) -> Vec<(PathBuf, String)> {
-    fn walk(dir: &Path, found: &mut Vec<(PathBuf, String)>) {
+    files_below(root, "rs")
+}
+
+/// The path and the text of each file with this extension in `root` and its subdirectories.
+fn files_below(root: &str, extension: &str) -> Vec<(PathBuf, String)> {
+    fn walk(dir: &Path, extension: &str, found: &mut Vec<(PathBuf, String)>) {
         for entry in fs::read_dir(dir).expect("a directory") {
             let path = entry.expect("an entry").path();
             if path.is_dir() {
-                walk(&path, found);
-            } else if path.extension().is_some_and(|extension| extension == "rs") {
+                walk(&path, extension, found);
+            } else if path.extension().is_some_and(|actual| actual == extension) {
                 let text = fs::read_to_string(&path).expect("a text");
                 found.push((path, text));
             }
         }
     }
     let mut found = Vec::new();
-    walk(&Path::new(env!("CARGO_MANIFEST_DIR")).join(root), &mut found);
+    walk(&Path::new(env!("CARGO_MANIFEST_DIR")).join(root), extension, &mut found);
     found.sort();
-    assert!(!found.is_empty(), "{root} has sources");
+    assert!(!found.is_empty(), "{root} has .{extension} files");
     found
 }
 
@@ -130,14 +135,12 @@ fn paths(markdown: &str) -> Vec<&str> {
 fn paths_in_the_documentation_exist() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let files: Vec<PathBuf> = ["src", "tests", "benches"].into_iter().flat_map(sources).map(|(path, _)| path).collect();
-    let pages =
-        ["docs", "docs/decisions"].into_iter().flat_map(|dir| fs::read_dir(root.join(dir)).expect("a directory"));
-    let pages = pages.map(|entry| entry.expect("an entry").path()).filter(|path| path.is_file());
+    let mut pages = files_below("docs", "md");
+    for name in ["ARCHITECTURE.md", "CONTRIBUTING.md", "README.md", "README.zh-CN.md"] {
+        pages.push((root.join(name), fs::read_to_string(root.join(name)).expect("a text")));
+    }
     let mut missing = Vec::new();
-    for page in
-        pages.chain(["ARCHITECTURE.md", "CONTRIBUTING.md", "README.md", "README.zh-CN.md"].map(|page| root.join(page)))
-    {
-        let text = fs::read_to_string(&page).expect("a text");
+    for (page, text) in pages {
         let exists = |path: &str| {
             let module = root.join(path);
             module.exists() || module.with_extension("rs").exists() || files.iter().any(|file| file.ends_with(path))

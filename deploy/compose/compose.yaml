@@ -17,7 +17,7 @@ x-node: &node
     dockerfile: deploy/Dockerfile
   # A node that was removed from the cluster stops, and refuses to start again. Then run `docker compose stop` for it.
   restart: unless-stopped
-  # The node needs 10 s at most; see docs/deploying.md.
+  # The node needs 10 s at most; see docs/guides/containers.md.
   stop_grace_period: 30s
   environment:
     # From the shell or from .env beside this file. The default is only good enough because other machines cannot reach the

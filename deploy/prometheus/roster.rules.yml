@@ -1,5 +1,5 @@
 # Alerts. critical: somebody should look now. warning: somebody should look today. The job of the nodes must be called roster.
-# docs/cluster.md explains the metrics, and docs/deploying.md says what to do. Monitor the disk and the memory of the machines
+# docs/reference/metrics.md explains the metrics, and docs/reference/alerts.md says what to do. Monitor the disk and the memory of the machines
 # too: when RosterStoreBroken fires because of a full disk, it is too late.
 groups:
 - name: roster-nodes
@@ -24,6 +24,13 @@ groups:
     annotations:
       summary: "{{ $labels.instance }} has not been ready for 2 min"
       description: A starting node is ready after loading_limit at the latest. Until then it refuses clients.
+  - alert: RosterOverloaded
+    expr: roster_queue_delay_seconds > 0.1
+    for: 2m
+    labels: {severity: warning}
+    annotations:
+      summary: "{{ $labels.instance }} has been overloaded for 2 min"
+      description: roster doctor names the heaviest callers. Slow them down, or give the node more CPU.
   - alert: RosterMemberDown
     expr: max by (job) (roster_members{state="down"}) > 0
     for: 2m
@@ -213,6 +220,13 @@ groups:
     annotations:
       summary: "{{ $labels.origin }} has not been heard for 2 min"
       description: Its last list stays, also with instances that have ended. roster doctor shows the reason.
+  - alert: RosterFailover
+    expr: max by (job, origin) (roster_failover_services) > 0
+    for: 1m
+    labels: {severity: warning}
+    annotations:
+      summary: "Callers use the site {{ $labels.origin }} instead of their own"
+      description: This site lacks healthy instances of some services. roster site status names them.
   - alert: RosterServerErrors
     expr: >-
       sum by (job, instance) (rate(roster_http_requests_total{status="5xx",operation!="isReady"}[5m]))

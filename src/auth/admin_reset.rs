@@ -1,7 +1,7 @@
 //! Resets a lost admin password for whoever can write the data directory of a node.
 //!
-//! `roster user reset-admin` leaves a file there with the user and the hash of the new password. The node proposes that change
-//! like any other, and removes the file. So authentication stays on all the time.
+//! `roster user reset-admin` leaves a file there with the user and the hash of the new password. The node proposes that
+//! change like any other, and removes the file. So authentication stays on all the time.
 
 use std::{
     fs,
@@ -21,11 +21,12 @@ use crate::{Authorizer, audit::AuditEntry, password::hash_password};
 /// The file is in the directory of Raft, which only the node's account can write, even if the data directory is shared.
 const FOLDER: &str = "raft";
 const NAME: &str = "admin-reset";
-/// Pause between two looks for the file.
+/// How often the node checks whether the file exists.
 const INTERVAL: Duration = Duration::from_secs(2);
 
-/// Asks the node with this data directory to make `user` an admin with this password. Returns the file of the request, which exists
-/// until the change is committed. Fails if the directory is not that of a node, or the password is too long.
+/// Asks the node with this data directory to make `user` an admin with this password. Returns the file of the request,
+/// which exists until the change is committed. Fails if the directory is not that of a node, or the password is too
+/// long.
 pub fn request_admin_reset(data: &Path, user: &str, password: &str) -> anyhow::Result<PathBuf> {
     let dir = data.join(FOLDER);
     let owner = fs::metadata(&dir)?.uid();
@@ -53,11 +54,14 @@ impl Authorizer {
         }
     }
 
+    /// Commits the request in `file`: creates the user or sets the password, and grants the admin role. Then audits the
+    /// reset and removes the file.
     async fn apply_admin_reset(self: &Arc<Self>, file: &Path) -> anyhow::Result<()> {
         let request = fs::read(file)?;
         let user: User = serde_json::from_slice(&request)?;
         self.group.catch_up().await?;
-        let (name, rules) = (user.name.clone(), self.rules());
+        let name = user.name.clone();
+        let rules = self.rules();
         let mut operations = vec![if rules.password(&name).is_some() {
             AccessOperation::SetPassword(user)
         } else {

@@ -1,14 +1,15 @@
 //! The audit trail: who changed what on this node.
 //!
-//! The entries are lines of JSON in two files in the data directory. When the newer file is full, it is merged into the older one.
-//! Each pair of user and operation keeps its newest entries, and whoever has the most loses the most. So nobody can push the
-//! entries of others out of the trail.
+//! The entries are lines of JSON in two files in the data directory. When the newer file is full, it is merged into the
+//! older one. Each pair of user and operation keeps its newest entries, and whoever has the most loses the most. So
+//! nobody can push the entries of others out of the trail.
 
 use std::{
     collections::{BTreeSet, HashMap},
     fs::{self, File},
     io::{self, BufRead, BufReader, BufWriter, Write},
     net::IpAddr,
+    os::unix::fs::FileExt,
     path::{Path, PathBuf},
     sync::Arc,
 };
@@ -55,13 +56,15 @@ pub struct AuditEntry {
 }
 
 impl AuditEntry {
-    /// What was applied, in a line. If nobody knows that, what was asked for.
+    /// Describes the entry in one line: the old and new values if they are known, and otherwise what was requested and
+    /// how that ended.
     pub fn summary(&self, language: Language) -> String {
         let Self { request, before, after, status, count, .. } = self;
         let asked = request.as_object().into_iter().flatten().map(|(name, value)| format!("{name}={value}"));
         let asked = asked.collect::<Vec<_>>().join(" ");
         let members = |value: &Value| value.as_object().cloned().unwrap_or_default();
-        let (old, new) = (members(before), members(after));
+        let old = members(before);
+        let new = members(after);
         if before == after || (400..500).contains(status) {
             return match status {
                 _ if *count > 1 => phrase!(language, "refused {count} times: {asked}", "被拒绝 {count} 次：{asked}"),
@@ -92,18 +95,19 @@ pub struct AuditFilter {
     pub operation: CompactString,
     /// Only entries of this many milliseconds until now. 0 for all.
     pub within: Millis,
-    /// The most entries. 0 for the default of 1,000.
+    /// The maximum number of entries. 0 for the default of 1,000.
     pub limit: usize,
 }
 
 impl AuditFilter {
     const LIMIT: usize = 1_000;
 
-    /// The most entries.
+    /// The maximum number of entries to return: the requested limit, but at most 1,000, which is also the default.
     pub fn limit(&self) -> usize {
         if self.limit == 0 { Self::LIMIT } else { self.limit.min(Self::LIMIT) }
     }
 
+    /// Whether an entry meets all conditions of the filter. `now` is the wall clock time.
     fn matches(&self, now: Millis, entry: &AuditEntry) -> bool {
         (self.within == 0 || entry.at >= now.saturating_sub(self.within))
             && entry.target.contains(self.target.as_str())
@@ -138,13 +142,16 @@ impl AuditTrail {
         Arc::new(Self { dir: dir.to_owned(), file_bytes: FILE_BYTES, writing: Mutex::new(()) })
     }
 
-    /// Writes entries, and returns when the system has them. A failure is only logged, because the changes are already made.
+    /// Appends entries, and returns when the operating system has them, without waiting for a sync. They are written
+    /// even if the caller stops waiting. A failure is only logged, because the changes are already made.
     pub async fn write(self: &Arc<Self>, entries: Vec<AuditEntry>) {
         let entries = UnwrittenEntries(self.clone(), entries);
         // An error means that the node stops. The entries are written then, too.
         let _ = tokio::task::spawn_blocking(move || drop(entries)).await;
     }
 
+    /// Appends entries to the newer file as lines of JSON, and shortens oversized entries. If the file is full, merges
+    /// it into the older file first. Blocks on the disk.
     fn append(&self, entries: Vec<AuditEntry>) -> io::Result<()> {
         let mut lines = Vec::new();
         for mut entry in entries {
@@ -152,14 +159,22 @@ impl AuditTrail {
             serde_json::to_writer(&mut lines, &entry)?;
             if lines.len() - begin > ENTRY_BYTES {
                 lines.truncate(begin);
-                [&mut entry.request, &mut entry.before, &mut entry.after].into_iter().for_each(shorten);
+                shorten(&mut entry.request);
+                shorten(&mut entry.before);
+                shorten(&mut entry.after);
                 serde_json::to_writer(&mut lines, &entry)?;
             }
             lines.push(b'\n');
         }
         let _turn = self.writing.lock();
         let newer = self.dir.join(NEWER);
-        let mut file = File::options().create(true).append(true).open(&newer)?;
+        let mut file = File::options().create(true).read(true).append(true).open(&newer)?;
+        // A crash or a full disk may have cut the last line. It must not swallow the next entry.
+        let mut last_byte = *b"\n";
+        file.read_at(&mut last_byte, file.metadata()?.len().saturating_sub(1))?;
+        if last_byte != *b"\n" {
+            file.write_all(b"\n")?;
+        }
         if file.metadata()?.len() >= self.file_bytes {
             self.merge()?;
             file = File::options().create(true).append(true).open(&newer)?;
@@ -167,7 +182,8 @@ impl AuditTrail {
         file.write_all(&lines)
     }
 
-    /// Replaces the older file by a fair part of both files, and removes the newer one.
+    /// Merges both files into the older file. To make room, the pairs of user and operation with the most bytes lose
+    /// their oldest entries.
     fn merge(&self) -> io::Result<()> {
         let owner = |entry: AuditEntry| (entry.user, if entry.status == 403 { None } else { Some(entry.operation) });
         let mut sizes = HashMap::new();
@@ -189,7 +205,8 @@ impl AuditTrail {
         fs::remove_file(self.dir.join(NEWER))
     }
 
-    /// All entries with their lines, the oldest first.
+    /// The entries of both files, the oldest first, each with its raw line including the newline. Skips missing files
+    /// and lines that cannot be parsed.
     fn lines(&self) -> io::Result<impl Iterator<Item = io::Result<(AuditEntry, Vec<u8>)>>> {
         let files = [OLDER, NEWER].map(|name| File::open(self.dir.join(name))).into_iter();
         let files = files.filter(|file| !file.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::NotFound));
@@ -200,12 +217,13 @@ impl AuditTrail {
         Ok(lines.filter_map(move |line| line.map(parse).transpose()))
     }
 
-    /// The matching entries, the newest first. `now` is the wall clock time.
+    /// The newest matching entries, up to the filter's limit, the newest first. `now` is the wall clock time.
     pub async fn read(self: &Arc<Self>, now: Millis, filter: AuditFilter) -> io::Result<Vec<AuditEntry>> {
         let trail = self.clone();
         tokio::task::spawn_blocking(move || trail.find(now, &filter)).await?
     }
 
+    /// Scans both files for the newest entries that match the filter. Blocks on the disk.
     fn find(&self, now: Millis, filter: &AuditFilter) -> io::Result<Vec<AuditEntry>> {
         let mut found = std::collections::VecDeque::new();
         let turn = self.writing.lock();
@@ -222,7 +240,8 @@ impl AuditTrail {
     }
 }
 
-/// Leaves out the longest members until the rest fits. So padding hides nothing else.
+/// Shrinks a JSON value to a quarter of the size limit of an entry. An object loses its longest members, so a caller
+/// cannot hide the others by padding one. Any other oversized value becomes `"too long"`.
 fn shorten(value: &mut Value) {
     let mut room = ENTRY_BYTES / 4;
     match value.take() {
@@ -235,14 +254,16 @@ fn shorten(value: &mut Value) {
                     value["..."] = "too long".into();
                     break;
                 };
-                (room, value[name]) = (left, member);
+                room = left;
+                value[name] = member;
             }
         }
         other => *value = if other.to_string().len() > room { "too long".into() } else { other },
     }
 }
 
-/// The most that each owner may keep, so that all fit into `room` (max-min fairness).
+/// The number of bytes to which each of `sizes` must be capped so that their sum fits into `room` (max-min fairness).
+/// `u64::MAX` if all fit as they are.
 fn fair_share(mut sizes: Vec<u64>, mut room: u64) -> u64 {
     sizes.sort_unstable();
     for (index, size) in sizes.iter().enumerate() {
@@ -255,7 +276,8 @@ fn fair_share(mut sizes: Vec<u64>, mut room: u64) -> u64 {
     u64::MAX
 }
 
-/// The members in which two JSON objects differ. Other values are returned whole.
+/// Returns `(before, after)` without the top-level members that are equal in both. Unless both are JSON objects, they
+/// are returned unchanged.
 pub fn differences(before: Value, after: Value) -> (Value, Value) {
     match (before, after) {
         (Value::Object(mut before), Value::Object(mut after)) => {

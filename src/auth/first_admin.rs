@@ -29,7 +29,7 @@ pub struct FirstAdmin {
 }
 
 impl FirstAdmin {
-    /// Returns when there is an admin. Does nothing if no permissions are needed.
+    /// Creates the first admin if authentication is on and the cluster has no admin yet. A failure is logged.
     pub async fn create(self) {
         if self.authorizer.mode() != AuthMode::On {
             return;
@@ -44,12 +44,13 @@ impl FirstAdmin {
         }
     }
 
-    /// All nodes of a new cluster do this at the same time, and one is the first.
+    /// Proposes the first admin until one exists. All nodes of a new cluster do this at once and the first proposal
+    /// wins, so only the winner keeps the file with its random password.
     async fn create_one(&self) -> anyhow::Result<()> {
         let chosen = self.password.clone();
         let password = match &chosen {
             Some(password) => password.clone(),
-            None => Authorizer::draw_password()?,
+            None => Authorizer::random_password()?,
         };
         let file = self.dir.join(PASSWORD_FILE);
         // Written first. Otherwise nobody would know the password if this process ended in between.
@@ -80,6 +81,7 @@ impl FirstAdmin {
     }
 }
 
+/// Writes a password to a file that only this account can read, and syncs it.
 fn write_private(path: &Path, password: &str) -> io::Result<()> {
     let mut file = fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(path)?;
     writeln!(file, "{password}")?;

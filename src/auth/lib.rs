@@ -1,10 +1,14 @@
 //! Authentication, authorization and the audit trail.
 //!
-//! Start in `permission_check.rs`. [`Authorizer::authenticate`] turns credentials into a [`Principal`]. That turns a decoded
-//! value into an [`Authorized`] one, by the table in `engine/acl/operation.rs`. Handlers read and write only with such a proof.
+//! Follow a request that publishes a config. The API passes its token to [`Authorizer::authenticate`], which verifies
+//! it and returns the sender as a [`Principal`]. [`Principal::authorize`] looks up what the operation needs
+//! (`engine/acl/operation.rs`), and compares that with the user's current permissions. A refusal is recorded for
+//! operators. Otherwise the decoded request is wrapped in [`Authorized`]; handlers read and write only with such a
+//! proof. Finally [`Principal::propose`] commits the change through Raft, and writes it to the audit trail. Start in
+//! `permission_check.rs`.
 //!
-//! - `password.rs` and `token.rs`: password hashes and JWTs. `first_admin.rs` creates the first user, and `admin_reset.rs`
-//!   replaces a lost password.
+//! - `password.rs` and `token.rs`: password hashes and JWTs. `first_admin.rs` creates the first user, and
+//!   `admin_reset.rs` replaces a lost password.
 //! - `revocation.rs` applies changed permissions to connected clients.
 //! - `audit.rs` records changes, and `refusals.rs` refused requests.
 
@@ -38,7 +42,7 @@ use roster_engine::{
     node::NodeError,
 };
 use roster_model::{AccessOperation, Proposal, User, limits};
-use roster_runtime::{Quota, Runtime};
+use roster_runtime::{KeyedLock, Party, Quota, Runtime};
 use thiserror::Error;
 use token::VerifiedTokens;
 pub use token::{ANNOUNCED_LIFETIME, KEY_BYTES, LIFETIME, TokenError, verify};
@@ -143,27 +147,30 @@ pub struct Authorizer {
     changes: watch::Sender<()>,
     udp: UdpSubscriptions,
     proposals: Arc<Quota>,
+    /// Held while a large config of a party is proposed.
+    large_configs: KeyedLock<Party>,
     /// Has the changes that were requested from this node.
     pub audit: Arc<AuditTrail>,
 }
 
 impl Authorizer {
-    /// A random key.
-    pub fn draw_key() -> Result<[u8; KEY_BYTES], getrandom::Error> {
+    /// Generates a random HMAC key, such as one for signing tokens.
+    pub fn random_key() -> Result<[u8; KEY_BYTES], getrandom::Error> {
         let mut key = [0; KEY_BYTES];
         getrandom::fill(&mut key)?;
         Ok(key)
     }
 
-    /// Another key for tokens from now on. With `revoke`, the tokens of all earlier keys end at once.
+    /// Builds the operation that makes `key` the signing key for tokens. With `revoke`, the tokens of all earlier keys
+    /// become invalid at once; otherwise they last until they expire.
     pub fn new_key(&self, key: Vec<u8>, revoke: bool) -> AccessOperation {
         let now = self.runtime.clock().now().wall;
         AccessOperation::NewKey { key: key.into(), now, until: if revoke { now } else { now + LIFETIME * 1_000 } }
     }
 
-    /// A random password.
-    pub fn draw_password() -> Result<String, getrandom::Error> {
-        Ok(Self::draw_key()?[..12].iter().map(|byte| format!("{byte:02x}")).collect())
+    /// Generates a random password of 24 hex digits.
+    pub fn random_password() -> Result<String, getrandom::Error> {
+        Ok(Self::random_key()?[..12].iter().map(|byte| format!("{byte:02x}")).collect())
     }
 
     /// The authorizer of a node with this data directory.
@@ -173,7 +180,7 @@ impl Authorizer {
         group: Arc<dyn Consensus>,
         data: &Path,
     ) -> Result<Self, getrandom::Error> {
-        let passwords = Passwords::new(&Self::draw_key()?);
+        let passwords = Passwords::new(&Self::random_key()?, runtime.admission().clone());
         Ok(Self {
             mode,
             runtime,
@@ -184,6 +191,7 @@ impl Authorizer {
             changes: watch::Sender::new(()),
             udp: UdpSubscriptions::default(),
             proposals: Quota::new(PROPOSALS),
+            large_configs: KeyedLock::default(),
             audit: AuditTrail::new(data),
         })
     }
@@ -193,12 +201,12 @@ impl Authorizer {
         self.mode
     }
 
-    /// Users, roles and permissions.
+    /// A snapshot of the users, roles and permissions as this node knows them now.
     pub fn rules(&self) -> Arc<AccessRules> {
         self.runtime.reader().access()
     }
 
-    /// Whether somebody can log in, if that is needed.
+    /// Whether the node can be used as far as authentication goes: it is not enforced, or an admin exists.
     pub fn is_ready(&self) -> bool {
         self.mode != AuthMode::On || self.rules().has_admin()
     }
@@ -209,7 +217,8 @@ impl Authorizer {
         let _ = self.changes.subscribe().wait_for(|()| self.is_ready()).await;
     }
 
-    /// Finds out who sends a request from this address. Wrong credentials make an anonymous principal, whose refusals say why.
+    /// Finds out who sends a request from this address. Wrong credentials make an anonymous principal, whose refusals
+    /// say why.
     pub async fn authenticate(self: &Arc<Self>, credentials: Credentials<'_>, address: IpAddr) -> Principal {
         match credentials {
             Credentials::Password { user, password } if self.mode != AuthMode::Off => {
@@ -220,7 +229,8 @@ impl Authorizer {
         }
     }
 
-    /// Like [`Authorizer::authenticate`], without waiting. A password counts as no login.
+    /// Like [`Authorizer::authenticate`], but synchronous. It checks only tokens; a password counts as missing
+    /// credentials.
     pub fn authenticate_token(self: &Arc<Self>, credentials: Credentials<'_>, address: IpAddr) -> Principal {
         self.principal(address, || {
             let Credentials::Token(token) = credentials else { return Err(AuthError::NoLogin) };
@@ -231,6 +241,8 @@ impl Authorizer {
         })
     }
 
+    /// Builds the principal for a sender at `address`. `session` checks the credentials, and is not called while
+    /// authentication is off.
     fn principal(self: &Arc<Self>, address: IpAddr, session: impl FnOnce() -> Result<Session, AuthError>) -> Principal {
         let identity = match self.mode {
             AuthMode::Off => PrincipalKind::Trusted,
@@ -239,19 +251,22 @@ impl Authorizer {
         Principal { authorizer: self.clone(), identity, address: address.to_canonical(), is_interactive: false }
     }
 
-    /// A node of the cluster. It may do everything, because it has authorized the request that it works for.
+    /// The principal of a cluster node itself. It may do everything, because a node has already authorized the request
+    /// that it works for.
     pub fn node(self: &Arc<Self>) -> Principal {
-        let (identity, address) = (PrincipalKind::Trusted, Ipv4Addr::UNSPECIFIED.into());
+        let identity = PrincipalKind::Trusted;
+        let address = Ipv4Addr::UNSPECIFIED.into();
         Principal { authorizer: self.clone(), identity, address, is_interactive: false }
     }
 
-    /// Records that a request lacks a permission. `sender` is its address, and whether it is interactive. Returns the error if permissions are needed.
+    /// Records that a request of `sender` lacks a permission. Returns `error` if authentication is enforced, and `Ok`
+    /// if it is only observed. A node that may not know the current users reports that it is unavailable instead.
     fn refuse(
         &self,
         error: AuthError,
         operation: OperationId,
         target: &AccessTarget,
-        sender: (IpAddr, bool),
+        sender: &Principal,
     ) -> Result<(), AuthError> {
         if self.mode == AuthMode::On {
             if self.rules().users().next().is_none()
@@ -263,22 +278,33 @@ impl Authorizer {
             }
             self.runtime.reader().committed_access()?;
         }
-        self.refusals.note(self.runtime.clock().now(), &error, operation, target, sender);
+        self.refusals.note(
+            self.runtime.clock().now(),
+            &error,
+            operation,
+            target,
+            sender.address,
+            sender.is_interactive,
+        );
         if self.mode == AuthMode::On { Err(error) } else { Ok(()) }
     }
 
-    /// Checks the password of a user, also while no permissions are needed. A wrong one is [`AuthError::NoLogin`].
+    /// Checks the password of a user, even while authentication is off. A wrong password and an unknown user are both
+    /// [`AuthError::NoLogin`]. Checks take turns by the address `from`, and fail as busy after a long wait.
     pub async fn check_password(&self, user: &str, password: &str, from: IpAddr) -> Result<Session, AuthError> {
         let rules = self.rules();
         let hash = rules.password(user);
-        match self.passwords.check(self.runtime.clock().tick(), from, (user, password), hash).await? {
-            true => Ok(Session { user: user.into(), password: hash.map(Session::fingerprint), token: None }),
-            false => Err(AuthError::NoLogin),
+        if self.passwords.check(self.runtime.clock().tick(), from, user, password, hash).await? {
+            Ok(Session { user: user.into(), password: hash.map(Session::fingerprint), token: None })
+        } else {
+            Err(AuthError::NoLogin)
         }
     }
 
-    /// Issues a token for a user. The token is genuine even while no permissions are needed, so that it stays valid when they
-    /// are. Unknown users then get a text instead, because their clients must work, too.
+    /// Checks a password, and issues a token.
+    ///
+    /// While authentication is not enforced, known users still get a real token, which stays valid when it is turned
+    /// on. A failed login then gets a placeholder, because that client must work too.
     pub async fn log_in(&self, user: &str, password: &str, sender: &Principal) -> Result<IssuedToken, AuthError> {
         let from = sender.address;
         let error = match self.issue_token(user, password, from).await {
@@ -287,18 +313,19 @@ impl Authorizer {
         };
         if self.mode != AuthMode::Off {
             let name = &user[..user.floor_char_boundary(limits::ACCOUNT_NAME)];
-            self.refuse(error, OperationId::Login, &AccessTarget::Account(name.into()), (from, sender.is_interactive))?;
+            self.refuse(error, OperationId::Login, &AccessTarget::Account(name.into()), sender)?;
         }
         Ok(IssuedToken { token: NO_TOKEN.into(), is_admin: true })
     }
 
+    /// Checks a password and signs a token. The first login in a cluster also creates the signing key, through Raft.
     async fn issue_token(&self, user: &str, password: &str, from: IpAddr) -> Result<IssuedToken, AuthError> {
         let session = self.check_password(user, password, from).await?;
         let rules = self.rules();
         let keys = match rules.keys() {
             Some(keys) => keys.clone(),
             None => {
-                let key = Self::draw_key().map_err(PasswordError::from)?;
+                let key = Self::random_key().map_err(PasswordError::from)?;
                 self.group.propose(Proposal::Access(AccessOperation::FirstKey(key.into()))).await?;
                 self.rules().keys().cloned().ok_or(TokenError::Invalid)?
             }
@@ -308,23 +335,25 @@ impl Authorizer {
         Ok(IssuedToken { token, is_admin: rules.is_admin(user) })
     }
 
-    /// A user with a new password, which `by` has chosen.
+    /// Hashes a new password, and returns the record of the user without storing it. The work is charged to `by`.
     pub async fn user_with(&self, name: &str, password: &str, by: &Principal) -> Result<User, PasswordError> {
         Ok(User::new(name, &self.passwords.hash(by.party(), password).await?))
     }
 
-    /// Writes the number of refused requests of each kind to the audit trail, once a minute. Never returns.
+    /// Writes the number of refused requests of each kind to the audit trail, once a minute. Writes nothing unless
+    /// authentication is enforced. Never returns.
     pub async fn audit_refusals(&self) {
         loop {
             tokio::time::sleep(AUDIT_PAUSE).await;
-            let news = self.refusals.news();
-            if self.mode == AuthMode::On && !news.is_empty() {
-                self.audit.write(news.iter().map(AuditEntry::from).collect()).await;
+            let refusals = self.refusals.take_unaudited();
+            if self.mode == AuthMode::On && !refusals.is_empty() {
+                self.audit.write(refusals.iter().map(AuditEntry::from).collect()).await;
             }
         }
     }
 
-    /// The requests that were refused lately, or would have been refused.
+    /// The requests that this node has refused lately, or would have refused in the mode `observe`. Equal ones are
+    /// grouped, and the newest come first.
     pub fn refusals(&self) -> Vec<Refusal> {
         self.refusals.all()
     }

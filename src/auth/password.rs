@@ -1,6 +1,6 @@
 //! Hashes and checks passwords.
 
-use std::{collections::HashMap, net::IpAddr, time::Duration};
+use std::{collections::HashMap, net::IpAddr, sync::Arc, time::Duration};
 
 use argon2::{
     Argon2,
@@ -10,23 +10,24 @@ use compact_str::CompactString;
 use parking_lot::Mutex;
 use ring::hmac;
 use roster_model::{Millis, Tick, limits};
-use roster_runtime::{FairQueue, KeyedLock, Party, Turn};
+use roster_runtime::{FairQueue, KeyedLock, Party, Turn, admission::Admission};
 use thiserror::Error;
 use tokio::time::{Instant, timeout_at};
 
 /// Longest password, in bytes. Nacos has the same limit, because bcrypt ignores all further bytes.
 pub(crate) const PASSWORD_BYTES: usize = 72;
-/// How long a checked password is remembered. The Node SDK sends its password with each request, and a check takes tens of
-/// milliseconds of CPU time.
-const REMEMBERED: Millis = 5 * 60_000;
-/// The most checked passwords that are remembered.
-const MOST: usize = 10_000;
+/// How long a checked password is remembered. The Node SDK sends its password with each request, and a check takes tens
+/// of milliseconds of CPU time.
+const CACHE_MILLIS: Millis = 5 * 60_000;
+/// The maximum number of checked passwords that are remembered.
+const MAX_CACHED_CHECKS: usize = 10_000;
 /// Shortest password that the console and the command line set, in characters. The API of Nacos accepts any.
 const PASSWORD_CHARACTERS: usize = 8;
 /// How long a check waits for its turn.
-const PATIENCE: Duration = Duration::from_secs(2);
-/// Checked for unknown users, so that the time of the answer does not tell whether a user exists. Nobody knows the password.
-const NOBODY: &str =
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Checked for unknown users, so that the time of the answer does not tell whether a user exists. Nobody knows the
+/// password.
+const DUMMY_HASH: &str =
     "$argon2id$v=19$m=19456,t=2,p=1$c29tZXNhbHRmb3Jub2JvZHk$0000000000000000000000000000000000000000000";
 
 /// A password cannot be hashed or checked now.
@@ -62,65 +63,97 @@ type LoginDigest = [u8; 32];
 
 /// Checks passwords, and remembers the results for a while.
 pub(crate) struct Passwords {
-    /// A random key for the fingerprints. So the memory of this process contains no password that can be guessed offline.
+    /// A random key for the fingerprints. So the memory of this process contains no password that can be guessed
+    /// offline.
     key: hmac::Key,
-    checked: Mutex<HashMap<LoginDigest, (bool, Tick)>>,
+    checked: Arc<Mutex<HashMap<LoginDigest, (bool, Tick)>>>,
     /// One password is checked at a time. Addresses take turns, and within an address the names of users do.
     queue: FairQueue,
+    admission: Arc<Admission>,
     names: KeyedLock<(IpAddr, CompactString)>,
 }
 
 impl Passwords {
-    /// Remembers nothing yet. `key` is random.
-    pub(crate) fn new(key: &[u8]) -> Self {
+    /// Creates a checker with an empty cache. `key` is a random secret from which the cache keys are derived.
+    pub(crate) fn new(key: &[u8], admission: Arc<Admission>) -> Self {
         let key = hmac::Key::new(hmac::HMAC_SHA256, key);
-        Self { key, checked: Mutex::default(), queue: FairQueue::default(), names: KeyedLock::default() }
+        Self { key, admission, checked: Arc::default(), queue: FairQueue::default(), names: KeyedLock::default() }
     }
 
-    /// Whether the password has this hash. Without a hash the user does not exist.
+    /// Whether `password` matches `hash`. `None` stands for an unknown user, whose check takes just as long and fails.
+    ///
+    /// Results are cached, and other checks run one at a time because hashing is slow. Fails with `Busy` if the turn
+    /// does not come in time.
     pub(crate) async fn check(
         &self,
         now: Tick,
         from: IpAddr,
-        (user, password): (&str, &str),
+        user: &str,
+        password: &str,
         hash: Option<&str>,
     ) -> Result<bool, PasswordError> {
         if password.len() > PASSWORD_BYTES || user.len() > limits::ACCOUNT_NAME {
             return Ok(false);
         }
-        let fingerprint = self.fingerprint([hash.unwrap_or(NOBODY), user, password]);
+        let fingerprint = self.fingerprint([hash.unwrap_or(DUMMY_HASH), user, password]);
         if let Some(is_right) = self.remembered(now, &fingerprint) {
             return Ok(is_right);
         }
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + QUEUE_TIMEOUT;
         let _name =
             timeout_at(deadline, self.names.lock((from, user.into()))).await.map_err(|_| PasswordError::Busy)?;
-        let turn = self.turn(Party::Anonymous(from.into()), deadline).await?;
-        // After a restart many clients send the same password at the same time. The first check is enough for all of them.
+        // After a restart many clients send the same password at the same time. The first check is enough for all of
+        // them, so those behind it in either queue look for its result again.
+        if let Some(is_right) = self.remembered(now, &fingerprint) {
+            return Ok(is_right);
+        }
+        let turn = self.turn(Party::Anonymous(from.into()), deadline).await;
         if let Some(is_right) = self.remembered(now, &fingerprint) {
             return Ok(is_right);
         }
         let is_known = hash.is_some();
-        let (hash, password) = (hash.unwrap_or(NOBODY).to_owned(), password.to_owned());
-        let is_right = work(turn, move || has_hash(&password, &hash)).await? && is_known;
-        let mut checked = self.checked.lock();
-        if checked.len() >= MOST {
-            checked.retain(|_, (is_right, until)| *is_right && *until > now);
-        }
-        if checked.len() >= MOST {
-            checked.clear();
-        }
-        checked.insert(fingerprint, (is_right, now + REMEMBERED));
-        Ok(is_right)
+        let hash = hash.unwrap_or(DUMMY_HASH).to_owned();
+        let password = password.to_owned();
+        let turn = turn?;
+        let admission = self.admission.clone();
+        let checked = self.checked.clone();
+        off_thread(move || {
+            let began = Instant::now();
+            let is_right = matches_hash(&password, &hash) && is_known;
+            // Before the turn ends, and even if the caller has gone, so that nobody repeats this check.
+            let mut checked = checked.lock();
+            if checked.len() >= MAX_CACHED_CHECKS {
+                checked.retain(|_, (is_right, until)| *is_right && *until > now);
+            }
+            if checked.len() >= MAX_CACHED_CHECKS {
+                checked.clear();
+            }
+            checked.insert(fingerprint, (is_right, now + CACHE_MILLIS));
+            // Right passwords need no throttle: there is only one for each user, and it is remembered.
+            if !is_right {
+                throttle(&admission, turn, began.elapsed());
+            }
+            is_right
+        })
+        .await
     }
 
-    /// The hash of a new password.
+    /// Hashes a new password on a blocking thread, when the party `by` has its turn. Fails with `Busy` if the turn does
+    /// not come in time, and with `Length` if the password is empty or too long.
     pub(crate) async fn hash(&self, by: Party, password: &str) -> Result<String, PasswordError> {
         let password = password.to_owned();
-        let turn = self.turn(by, Instant::now() + PATIENCE).await?;
-        work(turn, move || hash_password(&password)).await?
+        let turn = self.turn(by, Instant::now() + QUEUE_TIMEOUT).await?;
+        let admission = self.admission.clone();
+        off_thread(move || {
+            let began = Instant::now();
+            let hash = hash_password(&password);
+            throttle(&admission, turn, began.elapsed());
+            hash
+        })
+        .await?
     }
 
+    /// The cache key for a stored hash, a user and a password. It is an HMAC, so that the cache contains no password.
     fn fingerprint(&self, parts: [&str; 3]) -> LoginDigest {
         let mut context = hmac::Context::with_key(&self.key);
         for part in parts {
@@ -131,27 +164,36 @@ impl Passwords {
         std::array::from_fn(|at| tag.as_ref()[at])
     }
 
-    /// The result of an earlier check.
+    /// Whether an earlier check found this password right. `None` if no result is cached, or it has expired.
     fn remembered(&self, now: Tick, fingerprint: &LoginDigest) -> Option<bool> {
         self.checked.lock().get(fingerprint).filter(|(_, until)| *until > now).map(|(is_right, _)| *is_right)
     }
 
-    /// Waits for the turn to do slow work.
+    /// Waits for the exclusive turn to compute a password hash. Fails with `Busy` at the deadline.
     async fn turn(&self, party: Party, deadline: Instant) -> Result<Turn, PasswordError> {
         timeout_at(deadline, self.queue.turn(party)).await.map_err(|_| PasswordError::Busy)
     }
 }
 
-/// Does slow work on a thread for such work. The turn ends with it, even if nobody waits for the result any more.
-async fn work<T: Send + 'static>(turn: Turn, work: impl FnOnce() -> T + Send + 'static) -> Result<T, PasswordError> {
-    let working = tokio::task::spawn_blocking(move || {
-        let _turn = turn;
-        work()
-    });
-    working.await.map_err(|panic| PasswordError::System(panic.to_string()))
+/// Releases the turn to hash, after work that `took` this long. If the node is saturated, a background task keeps the
+/// turn for three times as long (at most [`QUEUE_TIMEOUT`]), because hashing competes with the worker threads.
+fn throttle(admission: &Admission, turn: Turn, took: Duration) {
+    if admission.is_saturated() {
+        tokio::spawn(async move {
+            tokio::time::sleep(QUEUE_TIMEOUT.min(took * 3)).await;
+            drop(turn);
+        });
+    }
 }
 
-/// The hash of a new password. Takes tens of milliseconds.
+/// Runs a hash function on a blocking thread. `work` owns the [`Turn`], so the turn lasts even if the caller stops
+/// waiting.
+async fn off_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, PasswordError> {
+    tokio::task::spawn_blocking(work).await.map_err(|panic| PasswordError::System(panic.to_string()))
+}
+
+/// Hashes a password with Argon2 and a random salt, which blocks for tens of milliseconds. Fails if the password is
+/// empty or too long.
 pub(crate) fn hash_password(password: &str) -> Result<String, PasswordError> {
     if password.is_empty() || password.len() > PASSWORD_BYTES {
         return Err(PasswordError::Length);
@@ -161,7 +203,7 @@ pub(crate) fn hash_password(password: &str) -> Result<String, PasswordError> {
 }
 
 /// Whether a password has this hash, from argon2 or, for users from Nacos, bcrypt.
-fn has_hash(password: &str, hash: &str) -> bool {
+fn matches_hash(password: &str, hash: &str) -> bool {
     if hash.starts_with("$2") {
         return bcrypt::verify(password, hash).unwrap_or_default();
     }
@@ -176,29 +218,41 @@ mod tests {
 
     const HERE: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
-    /// The paused clock stands still while a password is checked, so nobody loses patience.
+    /// The paused clock stands still while a password is checked, so nobody times out.
     #[tokio::test(start_paused = true)]
     async fn wrong_logins_do_not_keep_other_addresses_and_names_waiting() {
         for (from, name) in [(IpAddr::from([127, 0, 0, 2]), "ann"), (HERE, "bob")] {
-            let passwords = Passwords::new(&[1; 32]);
-            let guess = async |number: u8| passwords.check(Tick(0), HERE, ("ann", &number.to_string()), None).await;
+            let passwords = Passwords::new(&[1; 32], Arc::default());
+            let guess = async |number: u8| passwords.check(Tick(0), HERE, "ann", &number.to_string(), None).await;
             tokio::select! {
                 biased;
                 _ = futures_util::future::join_all((0..10).map(guess)) => panic!("{name} waited for all guesses"),
-                _ = passwords.check(Tick(0), from, (name, "pass"), None) => {}
+                _ = passwords.check(Tick(0), from, name, "pass", None) => {}
             }
         }
     }
 
+    #[tokio::test(start_paused = true)]
+    async fn a_login_that_has_just_been_checked_does_not_wait_for_a_turn() {
+        let passwords = Passwords::new(&[1; 32], Arc::default());
+        let hash = hash_password("pass").expect("hashed");
+        let login = || passwords.check(Tick(0), HERE, "ann", "pass", Some(&hash));
+        // Another caller gets the turn after the first login, and keeps it.
+        let other = passwords.queue.turn(Party::Address(HERE.into()));
+        let began = Instant::now();
+        let (first, second, _turn) = tokio::join!(login(), login(), other);
+        assert_eq!((first, second, began.elapsed()), (Ok(true), Ok(true), Duration::ZERO));
+    }
+
     #[tokio::test]
     async fn a_password_has_its_own_hash_only() {
-        let passwords = Passwords::new(&[1; 32]);
+        let passwords = Passwords::new(&[1; 32], Arc::default());
         let hash = passwords.hash(Party::Address(HERE.into()), "pass").await.expect("hashed");
         // The second time the result is remembered.
         for _ in 0..2 {
-            assert_eq!(passwords.check(Tick(0), HERE, ("ann", "pass"), Some(&hash)).await, Ok(true));
-            assert_eq!(passwords.check(Tick(0), HERE, ("ann", "Pass"), Some(&hash)).await, Ok(false));
-            assert_eq!(passwords.check(Tick(0), HERE, ("ann", "pass"), None).await, Ok(false));
+            assert_eq!(passwords.check(Tick(0), HERE, "ann", "pass", Some(&hash)).await, Ok(true));
+            assert_eq!(passwords.check(Tick(0), HERE, "ann", "Pass", Some(&hash)).await, Ok(false));
+            assert_eq!(passwords.check(Tick(0), HERE, "ann", "pass", None).await, Ok(false));
         }
         assert_eq!(passwords.checked.lock().len(), 3);
         let other = passwords.hash(Party::Address(HERE.into()), "pass").await.expect("hashed");
@@ -207,13 +261,13 @@ mod tests {
 
     #[tokio::test]
     async fn many_clients_with_the_same_password_need_one_check() {
-        let passwords = Arc::new(Passwords::new(&[1; 32]));
+        let passwords = Arc::new(Passwords::new(&[1; 32], Arc::default()));
         let hash = passwords.hash(Party::Address(HERE.into()), "pass").await.expect("hashed");
-        // If each were checked, most of them would lose their patience.
+        // If each were checked, most of them would time out.
         let mut checks = tokio::task::JoinSet::new();
         for _ in 0..500 {
             let (passwords, hash) = (passwords.clone(), hash.clone());
-            checks.spawn(async move { passwords.check(Tick(0), HERE, ("ann", "pass"), Some(&hash)).await });
+            checks.spawn(async move { passwords.check(Tick(0), HERE, "ann", "pass", Some(&hash)).await });
         }
         assert!(checks.join_all().await.iter().all(|checked| *checked == Ok(true)));
     }
@@ -222,16 +276,16 @@ mod tests {
     async fn the_hashes_of_nacos_are_accepted() {
         // The hash of `nacos` in the database that Nacos comes with.
         let hash = "$2a$10$EuWPZHzz32dJN7jexM34MOeYirDdFAZm2kuWj7VEOJhhZkDrxfvUu";
-        let passwords = Passwords::new(&[1; 32]);
-        assert_eq!(passwords.check(Tick(0), HERE, ("ann", "nacos"), Some(hash)).await, Ok(true));
-        assert_eq!(passwords.check(Tick(0), HERE, ("ann", "nacos1"), Some(hash)).await, Ok(false));
+        let passwords = Passwords::new(&[1; 32], Arc::default());
+        assert_eq!(passwords.check(Tick(0), HERE, "ann", "nacos", Some(hash)).await, Ok(true));
+        assert_eq!(passwords.check(Tick(0), HERE, "ann", "nacos1", Some(hash)).await, Ok(false));
     }
 
     #[tokio::test]
     async fn a_password_has_a_length_that_both_algorithms_accept() {
-        let passwords = Passwords::new(&[1; 32]);
+        let passwords = Passwords::new(&[1; 32], Arc::default());
         assert_eq!(passwords.hash(Party::Address(HERE.into()), "").await, Err(PasswordError::Length));
         assert_eq!(passwords.hash(Party::Address(HERE.into()), &"x".repeat(73)).await, Err(PasswordError::Length));
-        assert!(PasswordHash::new(NOBODY).is_ok(), "checking it takes as long as any other");
+        assert!(PasswordHash::new(DUMMY_HASH).is_ok(), "checking it takes as long as any other");
     }
 }

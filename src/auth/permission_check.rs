@@ -3,7 +3,7 @@
 use std::{fmt, net::IpAddr, ops::Deref, sync::Arc};
 
 use compact_str::CompactString;
-use roster_cluster::raft::{Consensus, GroupError};
+use roster_cluster::raft::{Consensus, GroupError, PROPOSALS, UNCOMMITTED_BYTES};
 use roster_engine::{
     acl::{AccessTarget, Need, OperationId, Protected, Session, Visibility},
     node::Reply,
@@ -34,9 +34,11 @@ impl<T> Authorized<T> {
 }
 
 impl<T: Protected> Authorized<T> {
-    /// Turns the proof for a service or a config into the proof for a change of it. Panics if the change has another target.
+    /// Turns the proof for a service or a config into the proof for a change of it. Panics if the change has another
+    /// target.
     pub fn map<U: Protected>(self, change: impl FnOnce(T) -> U) -> Authorized<U> {
-        let (target, value) = (self.value.target(), change(self.value));
+        let target = self.value.target();
+        let value = change(self.value);
         assert!(value.target() == target, "a proof is only valid for its target");
         Authorized { value }
     }
@@ -76,7 +78,8 @@ pub struct Principal {
 }
 
 impl Principal {
-    /// The same sender, with the program that its header `User-Agent` names.
+    /// Marks the sender as a person if its `User-Agent` is a browser or Roster's command line. That affects only how
+    /// refusals are reported.
     pub fn with_agent(self, agent: &str) -> Self {
         Self { is_interactive: agent.starts_with("Mozilla/") || agent.starts_with(COMMAND_LINE_AGENT), ..self }
     }
@@ -92,15 +95,17 @@ impl Principal {
         self.may_some(Action::Read, kind, namespace)
     }
 
-    /// Decides whether the sender may perform an operation on a value. A refusal is recorded.
+    /// Checks that the sender may perform an operation on `value`, and wraps the value as proof. A missing permission
+    /// is recorded for operators. In the mode `observe` it is only recorded, and the result is `Ok`.
     pub fn authorize<T: Protected>(&self, operation: OperationId, value: T) -> Result<Authorized<T>, AuthError> {
         if let Err(error) = self.decide(operation, &value) {
-            self.authorizer.refuse(error, operation, &value.target(), (self.address, self.is_interactive))?;
+            self.authorizer.refuse(error, operation, &value.target(), self)?;
         }
         Ok(Authorized { value })
     }
 
-    /// Like [`Principal::authorize`], for parts of an answer that are left out without the permission. Nothing is recorded.
+    /// Like [`Principal::authorize`], but returns `None` without the permission, and records nothing. For leaving out
+    /// the parts of a response that the sender may not see.
     pub fn filter<T: Protected>(&self, operation: OperationId, value: T) -> Option<Authorized<T>> {
         (!self.is_restricted() || self.decide(operation, &value).is_ok()).then_some(Authorized { value })
     }
@@ -110,7 +115,7 @@ impl Principal {
         self.filter(OperationId::Subscribe, service).is_some()
     }
 
-    /// Whether the sender may do everything.
+    /// Whether the sender may do everything: an admin, a cluster node, or anybody while authentication is not enforced.
     pub fn is_admin(&self) -> bool {
         !self.is_restricted() || self.session().is_some_and(|session| self.authorizer.rules().is_admin(&session.user))
     }
@@ -123,6 +128,8 @@ impl Principal {
         Ok(())
     }
 
+    /// Checks an operation on `value` against the sender's current permissions, without recording a refusal. It also
+    /// fails in the mode `observe`; the caller decides whether to enforce that.
     fn decide(&self, operation: OperationId, value: &impl Protected) -> Result<(), AuthError> {
         let session = match &self.identity {
             PrincipalKind::Trusted => return Ok(()),
@@ -140,22 +147,24 @@ impl Principal {
         }
     }
 
+    /// Whether permissions are enforced for this sender: authentication is on, and the sender is not a cluster node.
     pub(super) fn is_restricted(&self) -> bool {
         self.authorizer.mode == AuthMode::On && !matches!(self.identity, PrincipalKind::Trusted)
     }
 
-    /// Whether the login has ended since it was checked.
+    /// Whether the sender needs a valid session and has none now, for example because its password was changed.
     pub(crate) fn is_revoked(&self) -> bool {
         self.is_restricted() && self.session().is_none_or(|session| !self.authorizer.rules().is_valid(session))
     }
 
-    /// Completes when the login has ended.
+    /// Completes when the sender's session is revoked, so that a long-lived stream can end.
     pub async fn revoked(&self) {
         // The sender lives as long as this principal.
         let _ = self.authorizer.changes.subscribe().wait_for(|()| self.is_revoked()).await;
     }
 
-    /// The login. `None` says nothing about what the sender may do.
+    /// The session of a logged-in user. `None` both for anonymous and for trusted senders, so do not derive permissions
+    /// from it.
     pub fn session(&self) -> Option<&Session> {
         match &self.identity {
             PrincipalKind::User(session) => Some(session),
@@ -163,7 +172,8 @@ impl Principal {
         }
     }
 
-    /// The name of the user, for records.
+    /// The name of the logged-in user, for records. `None` for anonymous senders, for cluster nodes, and while
+    /// authentication is off.
     pub fn user(&self) -> Option<CompactString> {
         self.session().map(|session| session.user.clone())
     }
@@ -182,7 +192,8 @@ impl Principal {
         }
     }
 
-    /// Who is charged for what the sender uses.
+    /// Whose quotas the sender uses: those of its user if it is logged in and authentication is enforced, and otherwise
+    /// those of its address.
     pub fn party(&self) -> Party {
         match self.visibility() {
             Visibility::Nothing => Party::Anonymous(self.address.into()),
@@ -191,20 +202,32 @@ impl Principal {
         }
     }
 
-    /// Takes one of the places for proposals in progress.
-    pub fn begin_proposal(&self) -> Result<Share, GroupError> {
-        self.authorizer.proposals.take(self.party(), 1).ok_or(GroupError::Busy)
+    /// Reserves slots in the quota for proposals in progress, until the result is dropped. Fails with `Busy` if the
+    /// sender's party has too many. A large config takes several slots, so that one party cannot use up the bytes that
+    /// the leader accepts.
+    pub fn begin_proposal(&self, proposal: &Proposal) -> Result<Share, GroupError> {
+        let places = (config_bytes(proposal) / (UNCOMMITTED_BYTES as usize / PROPOSALS)).clamp(1, PROPOSALS / 4);
+        self.authorizer.proposals.take(self.party(), places).ok_or(GroupError::Busy)
     }
 
-    /// Proposes a change that is authorized. A change of a config and a deregistration get into the audit trail with the sender's
-    /// program `agent`, even if the sender does not wait for the result.
+    /// Commits a change through Raft. The caller must have authorized it. Fails with `Busy` if the sender's party has
+    /// too many proposals in progress.
+    ///
+    /// Publishing or removing a config and deregistering an instance are written to the audit trail, with `agent` as
+    /// the client software, even if they fail or the caller stops waiting.
     pub async fn propose(
         &self,
         group: &Arc<dyn Consensus>,
         proposal: Proposal,
         agent: &str,
     ) -> Result<Reply, GroupError> {
-        let place = self.begin_proposal()?;
+        // Large configs of one party wait for each other. Otherwise an import could run out of places.
+        let _turn = if config_bytes(&proposal) > LARGE_CONFIG_BYTES {
+            Some(self.authorizer.large_configs.lock(self.party()).await)
+        } else {
+            None
+        };
+        let place = self.begin_proposal(&proposal)?;
         let (operation, request) = match &proposal {
             Proposal::Config(ConfigOperation::Publish { config, .. }) => {
                 (OperationId::PublishConfig, json!({"md5": config.md5, "gray": config.audience.gray_name()}))
@@ -222,9 +245,11 @@ impl Principal {
         if let Proposal::Instance(PersistentOperation::Deregister { ip, port, .. }) = &proposal {
             entry.target = format!("{} {}", entry.target, HostPort { host: ip.clone(), port: *port }).into();
         }
-        let (group, trail) = (group.clone(), self.authorizer.audit.clone());
+        let group = group.clone();
+        let trail = self.authorizer.audit.clone();
         let audited = tokio::spawn(async move {
-            let (_place, result) = (place, group.propose(proposal).await);
+            let _place = place;
+            let result = group.propose(proposal).await;
             let status = result.as_ref().map_or_else(|error| error.status().as_u16(), |_| 200);
             trail.write(vec![AuditEntry { status, ..entry }]).await;
             result
@@ -232,15 +257,30 @@ impl Principal {
         audited.await.unwrap_or_else(|error| Err(GroupError::Unknown(error.to_string())))
     }
 
-    /// An entry of the audit trail for what the sender does now, without details.
+    /// Builds an audit entry with the sender and the current time, without writing it. The caller fills in the agent,
+    /// the request, the values and the status.
     pub fn audit_entry(&self, operation: OperationId, target: &AccessTarget) -> AuditEntry {
-        let (at, user, from) = (self.authorizer.runtime.clock().now().wall, self.user(), self.address);
-        let (operation, target) = (operation.name().into(), target.to_string().into());
-        let (agent, request, before, after, status) = Default::default();
-        AuditEntry { at, user, from, agent, operation, target, request, before, after, status, count: 1 }
+        let at = self.authorizer.runtime.clock().now().wall;
+        let user = self.user();
+        let from = self.address;
+        let operation = operation.name().into();
+        let target = target.to_string().into();
+        AuditEntry {
+            at,
+            user,
+            from,
+            agent: CompactString::default(),
+            operation,
+            target,
+            request: serde_json::Value::Null,
+            before: serde_json::Value::Null,
+            after: serde_json::Value::Null,
+            status: 0,
+            count: 1,
+        }
     }
 
-    /// The sender as the cause of a deregistration.
+    /// The sender's address and user, for recording who deregistered an instance.
     pub fn requester(&self) -> Requester {
         Requester { address: self.address, user: self.user() }
     }
@@ -248,5 +288,16 @@ impl Principal {
     /// The sender as the author of a config that changes now.
     pub fn author(&self) -> ChangedBy {
         ChangedBy::new(self.authorizer.runtime.clock().now().wall, self.user(), self.address)
+    }
+}
+
+/// Configs above this size gain nothing from sharing a write to the disk.
+const LARGE_CONFIG_BYTES: usize = 128 << 10;
+
+/// The size of the config content that a proposal publishes. 0 for all other proposals.
+fn config_bytes(proposal: &Proposal) -> usize {
+    match proposal {
+        Proposal::Config(ConfigOperation::Publish { config, .. }) => config.content.len(),
+        _ => 0,
     }
 }

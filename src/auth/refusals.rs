@@ -10,8 +10,8 @@ use serde_json::{Value, json};
 
 use crate::{AuthError, audit::AuditEntry};
 
-/// The most different refusals that are remembered.
-const MOST: usize = 1_000;
+/// The maximum number of different refusals that are remembered.
+const MAX_REFUSALS: usize = 1_000;
 /// A refusal that repeats is logged once in this time.
 const LOG_PAUSE: Millis = 60_000;
 
@@ -44,6 +44,7 @@ type RefusalKey = (IpAddr, &'static str, String, String);
 #[derive(Default)]
 pub(super) struct Refusals(Mutex<BTreeMap<RefusalKey, Refusal>>);
 
+/// The user who was denied. `None` if the request was refused for another reason than a missing permission.
 fn user(why: &AuthError) -> Option<CompactString> {
     if let AuthError::Denied(user) = why { Some(user.clone()) } else { None }
 }
@@ -54,7 +55,8 @@ fn make_room(all: &mut BTreeMap<RefusalKey, Refusal>) -> Option<(IpAddr, Option<
     for (kind, refusal) in &*all {
         let age = Reverse((refusal.last_tick, kind));
         let (count, oldest) = callers.entry((refusal.from, user(&refusal.why))).or_insert((0, age));
-        (*count, *oldest) = (*count + 1, age.max(*oldest));
+        *count += 1;
+        *oldest = age.max(*oldest);
     }
     let (caller, (_, Reverse((_, oldest)))) = callers.into_iter().max_by_key(|(_, rank)| *rank)?;
     all.remove(&oldest.clone());
@@ -69,13 +71,14 @@ impl Refusals {
         why: &AuthError,
         operation: OperationId,
         target: &AccessTarget,
-        (from, is_interactive): (IpAddr, bool),
+        from: IpAddr,
+        is_interactive: bool,
     ) {
         let target = target.to_string();
         let key = (from, operation.name(), target.clone(), why.to_string());
         let mut all = self.0.lock();
         let is_flooding =
-            all.len() >= MOST && !all.contains_key(&key) && make_room(&mut all) == Some((from, user(why)));
+            all.len() >= MAX_REFUSALS && !all.contains_key(&key) && make_room(&mut all) == Some((from, user(why)));
         let mut is_logged = true;
         let refusal = all.entry(key).or_insert_with(|| {
             is_logged = is_flooding;
@@ -92,7 +95,9 @@ impl Refusals {
                 audited: 0,
             }
         });
-        (refusal.count, refusal.last, refusal.last_tick) = (refusal.count + 1, now.wall, now.tick);
+        refusal.count += 1;
+        refusal.last = now.wall;
+        refusal.last_tick = now.tick;
         refusal.is_interactive &= is_interactive;
         if !is_logged || now.tick.since(refusal.logged) >= LOG_PAUSE {
             refusal.logged = now.tick;
@@ -102,8 +107,9 @@ impl Refusals {
         }
     }
 
-    /// Those since the last call, with their number since then.
-    pub(super) fn news(&self) -> Vec<Refusal> {
+    /// Returns the refusals that are not in the audit trail yet, each with its count since the last call, and marks
+    /// them as audited.
+    pub(super) fn take_unaudited(&self) -> Vec<Refusal> {
         let mut all = self.0.lock();
         let news = all.values_mut().filter(|refusal| refusal.count > refusal.audited);
         let news = news.map(|refusal| {
@@ -113,7 +119,7 @@ impl Refusals {
         news.collect()
     }
 
-    /// All of them, the newest first.
+    /// All remembered refusals, the newest first.
     pub(super) fn all(&self) -> Vec<Refusal> {
         let mut all: Vec<Refusal> = self.0.lock().values().cloned().collect();
         all.sort_by_key(|refusal| Reverse(refusal.last_tick));
@@ -152,17 +158,18 @@ mod tests {
                 &AuthError::NoLogin,
                 OperationId::ListInstances,
                 &AccessTarget::Server,
-                (from.into(), false),
+                from.into(),
+                false,
             );
         };
         note([10, 0, 0, 1]);
         note([10, 0, 0, 1]);
         let counts = |all: Vec<Refusal>| all.iter().map(|refusal| refusal.count).collect::<Vec<_>>();
-        assert_eq!((counts(refusals.all()), counts(refusals.news())), (vec![2], vec![2]));
+        assert_eq!((counts(refusals.all()), counts(refusals.take_unaudited())), (vec![2], vec![2]));
         note([10, 0, 0, 1]);
-        assert_eq!((counts(refusals.news()), counts(refusals.news())), (vec![1], vec![]));
+        assert_eq!((counts(refusals.take_unaudited()), counts(refusals.take_unaudited())), (vec![1], vec![]));
         (0..=u8::MAX).for_each(|host| (0..8).for_each(|net| note([10, 1, net, host])));
-        assert_eq!(refusals.all().len(), MOST);
+        assert_eq!(refusals.all().len(), MAX_REFUSALS);
     }
 
     #[test]
@@ -170,12 +177,12 @@ mod tests {
         let refusals = Refusals::default();
         let note = |at: u64, host: u8| {
             let (now, target) = (Now { tick: Tick(at), wall: at }, AccessTarget::Account(at.to_string().into()));
-            refusals.note(now, &AuthError::NoLogin, OperationId::Login, &target, ([127, 0, 0, host].into(), false));
+            refusals.note(now, &AuthError::NoLogin, OperationId::Login, &target, [127, 0, 0, host].into(), false);
         };
         note(0, 1);
         (1..=1_005).for_each(|at| note(at, 2));
         note(2_000, 3);
         let times: Vec<Millis> = refusals.all().iter().map(|refusal| refusal.last).collect();
-        assert_eq!((times[0], times[1], times[MOST - 1]), (2_000, 1_005, 0));
+        assert_eq!((times[0], times[1], times[MAX_REFUSALS - 1]), (2_000, 1_005, 0));
     }
 }

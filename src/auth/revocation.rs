@@ -1,11 +1,11 @@
 //! Applies changes of permissions to connected clients.
 //!
-//! Only requests are checked. What a client published and subscribed to before stays as long as its connection. So the node
-//! closes the connection when its login ended, or its user lost a permission for any of that. The client reconnects at once, and
-//! everything that it may still do comes back.
+//! Only requests are checked. What a client published and subscribed to before stays as long as its connection. So the
+//! node closes the connection when its login ended, or its user lost a permission for any of that. The client
+//! reconnects at once, and everything that it may still do comes back.
 //!
-//! The SDKs for Go and Rust never repeat some of the requests that were refused, but repeat everything after a reconnect
-//! (security.md 5, point 11). So their connections are also closed when the user gets such a permission.
+//! The SDKs for Go and Rust never repeat some of the requests that were refused, but repeat everything after a
+//! reconnect (security.md 5, point 11). So their connections are also closed when the user gets such a permission.
 
 use std::{collections::HashMap, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -20,14 +20,17 @@ use roster_runtime::connection::{Connection, ConnectionLogin, Connections};
 
 use crate::{AuthMode, Authorizer, Principal};
 
-/// How often the node looks whether the permissions changed. That costs the same for any number of users and connections.
+/// How often the node looks whether the permissions changed. That costs the same for any number of users and
+/// connections.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// Subscriptions with pushes over UDP, each with its login and its last poll. They have no connection that could be closed.
+/// Subscriptions with pushes over UDP, each with its login and its last poll. They have no connection that could be
+/// closed.
 pub(super) type UdpSubscriptions = Mutex<HashMap<(SocketAddr, ServiceKey), (Session, Tick)>>;
 
 impl Principal {
-    /// Remembers a subscription with pushes over UDP, to end it together with the permission.
+    /// Records or renews a subscription with UDP pushes to `address`, so that it can be ended when the user loses the
+    /// permission. Does nothing unless the sender is logged in and authentication is enforced.
     pub fn subscribed_over_udp(&self, address: SocketAddr, service: &ServiceKey, now: Tick) {
         if let Some(session) = self.session().filter(|_| self.is_restricted()) {
             self.authorizer.udp.lock().insert((address, service.clone()), (session.clone(), now));
@@ -36,20 +39,26 @@ impl Principal {
 }
 
 impl Authorizer {
-    /// Applies each change of the permissions to the connections. Returns at once if no permissions are needed.
+    /// Polls for changes of users and permissions. Closes the affected connections, ends the affected UDP
+    /// subscriptions, and wakes streams so that they check again. Returns at once unless authentication is enforced,
+    /// and otherwise never.
     pub async fn follow_changes(self: Arc<Self>, connections: Arc<Connections>) {
         if self.mode != AuthMode::On {
             return;
         }
-        let (mut known, mut reviewed) = (Arc::default(), Tick::default());
+        let mut known = Arc::default();
+        let mut reviewed = Tick::default();
         loop {
-            let (rules, now) = (self.rules(), self.runtime.clock().tick());
+            let rules = self.rules();
+            let now = self.runtime.clock().tick();
             let is_changed = !Arc::ptr_eq(&known, &rules);
             if is_changed {
                 for connection in connections.all() {
                     let before =
                         connection.login().rules.as_mut().map(|before| std::mem::replace(before, rules.clone()));
-                    before.inspect(|before| self.review(&connections, &connection, before));
+                    if let Some(before) = before {
+                        self.review(&connections, &connection, &before);
+                    }
                 }
                 // Streams for xDS look again what their users may read.
                 connections.service_watches().all_changed();
@@ -57,13 +66,15 @@ impl Authorizer {
             }
             if is_changed || now.since(reviewed) > limits::POLLED_MILLIS {
                 self.review_udp(&rules, now);
-                (known, reviewed) = (rules, now);
+                known = rules;
+                reviewed = now;
             }
             tokio::time::sleep(PAUSE).await;
         }
     }
 
-    /// Closes a connection if it is affected by what changed since the rules were `known`.
+    /// Closes a connection if one of its sessions has become invalid, or if its permissions differ from the earlier
+    /// rules `known` in a way that needs a reconnect. Does nothing unless authentication is enforced.
     pub fn review(&self, connections: &Connections, connection: &Connection, known: &Arc<AccessRules>) {
         let rules = self.rules();
         if self.mode != AuthMode::On || Arc::ptr_eq(known, &rules) {
@@ -86,7 +97,8 @@ impl Authorizer {
         }
     }
 
-    /// Whether a login may register all that the connection publishes.
+    /// Whether a session is valid and may register all that the connection publishes. If so, the instances can stay
+    /// while the client reconnects.
     fn may_still_publish(&self, rules: &AccessRules, connection: &Connection, session: &Session) -> bool {
         let Ok(Some((client, _))) = self.runtime.reader().client(self.runtime.clock().now(), connection.id()) else {
             return false;
@@ -96,6 +108,8 @@ impl Authorizer {
             && targets.all(|target| rules.allows(&session.user, OperationId::RegisterInstance, &target))
     }
 
+    /// Ends the UDP subscriptions whose session or permission is gone, and forgets subscriptions that are no longer
+    /// polled.
     fn review_udp(&self, rules: &AccessRules, now: Tick) {
         let mut all = self.udp.lock();
         all.retain(|_, (_, polled)| now.since(*polled) <= limits::POLLED_MILLIS);
@@ -105,15 +119,18 @@ impl Authorizer {
         let ended: Vec<_> = ended.collect();
         drop(all);
         for ((address, service), _) in ended {
-            let (client, clusters) = (ClientId::reached_at(address), CompactString::default());
+            let client = ClientId::reached_at(address);
+            let clusters = CompactString::default();
             // It fails if the subscription has ended already.
             let _ = self.runtime.handle(Input::Unsubscribe { client, service, clusters });
         }
     }
 
-    /// Whether the client has something that it may not have any more, or lacks something that it may have now.
+    /// Whether the client must reconnect for the changed permissions of `user` to take effect: it uses something that
+    /// is now forbidden, or would never retry a refused request that is now allowed. Always true for config listeners.
     fn is_outdated(&self, rules: &AccessRules, connection: &Connection, login: &ConnectionLogin, user: &str) -> bool {
-        // SDKs have a separate connection for configs. They say what they listen to only every few minutes, or after a reconnect.
+        // SDKs have a separate connection for configs. They say what they listen to only every few minutes, or after a
+        // reconnect.
         if login.listens {
             return true;
         }

@@ -27,8 +27,9 @@ pub const ANNOUNCED_LIFETIME: u64 = 1_800;
 /// The shortest key that Nacos accepts, in bytes.
 pub const KEY_BYTES: usize = 32;
 
-/// The most tokens that are remembered, and the longest one, in bytes.
-const MOST_VERIFIED: usize = 10_000;
+/// Limit for the number of cached tokens.
+const MAX_CACHED_TOKENS: usize = 10_000;
+/// Longer tokens are not cached.
 const REMEMBERED_BYTES: usize = 1_024;
 
 /// Why a token is refused, in the words of Nacos.
@@ -69,7 +70,8 @@ pub(crate) fn issue(keys: &TokenKeys, session: &Session, nonce: u64, now: Millis
         .map_err(|_| TokenError::Invalid)
 }
 
-/// Remembers valid tokens, because clients send theirs with each request. A check costs as much as a fifth of a registration.
+/// Remembers valid tokens, because clients send theirs with each request. A check costs as much as a fifth of a
+/// registration.
 #[derive(Default)]
 pub(super) struct VerifiedTokens(Mutex<TokenCache>);
 
@@ -82,7 +84,7 @@ struct TokenCache {
 }
 
 impl VerifiedTokens {
-    /// Like [`verify`].
+    /// Like [`verify`], but answers from the cache if the token was verified before with the same keys.
     pub(super) fn verify(&self, keys: &Arc<TokenKeys>, token: &str, now: Millis) -> Result<Session, TokenError> {
         {
             let mut verified = self.0.lock();
@@ -97,7 +99,7 @@ impl VerifiedTokens {
         }
         let (session, until) = verify(keys, token, now)?;
         let mut verified = self.0.lock();
-        if verified.sessions.len() >= MOST_VERIFIED {
+        if verified.sessions.len() >= MAX_CACHED_TOKENS {
             verified.sessions.clear();
         }
         if token.len() <= REMEMBERED_BYTES && verified.keys.as_ref() == Some(keys) {
@@ -107,7 +109,8 @@ impl VerifiedTokens {
     }
 }
 
-/// The session of a token, and the wall clock time until which its signature is valid.
+/// Checks the signature and the expiry of a token, with the current key and the earlier keys that are still valid.
+/// Returns its session, and the wall clock time until which this result holds.
 pub fn verify(keys: &TokenKeys, token: &str, now: Millis) -> Result<(Session, Millis), TokenError> {
     install_hmac();
     let earlier = keys.previous.iter().filter(|(_, until)| *until > now).map(|(key, until)| (key, *until));
@@ -131,8 +134,8 @@ pub fn verify(keys: &TokenKeys, token: &str, now: Millis) -> Result<(Session, Mi
     Err(TokenError::Invalid)
 }
 
-/// Lets the library sign with `ring`, which TLS uses as well. Its own features would add crates for algorithms that nobody
-/// needs here.
+/// Lets the library sign with `ring`, which TLS uses as well. Its own features would add crates for algorithms that
+/// nobody needs here.
 fn install_hmac() {
     static PROVIDER: CryptoProvider = CryptoProvider {
         signer_factory: |algorithm, key| Ok(Box::new(Hmac::new(*algorithm, key.as_bytes())?)),

@@ -1,7 +1,8 @@
 //! `roster bench beat`: sends heartbeats for instances that were registered over HTTP.
 //!
-//! By default it sends them as fast as the server answers. With `--hold` each instance beats at the pace of real clients, and
-//! all instances must be healthy at the end. The instances are registered before and deregistered after the measurement.
+//! By default it sends them as fast as the server answers. With `--hold` each instance beats at the pace of real
+//! clients, and all instances must be healthy at the end. The instances are registered before and deregistered after
+//! the measurement.
 
 use std::{sync::Arc, time::Duration};
 
@@ -46,6 +47,7 @@ pub struct BeatWorkload {
 }
 
 impl BeatWorkload {
+    /// Refuses options that cannot work together.
     fn check(&self) -> Result<()> {
         self.load.check()?;
         ensure!(self.services > 0, "--services must be at least 1");
@@ -56,6 +58,7 @@ impl BeatWorkload {
     }
 }
 
+/// Registers the instances over HTTP, measures their heartbeats, and deregisters them.
 pub async fn run(session: &BenchSession, args: &BeatWorkload) -> Result<RunResult> {
     args.check()?;
     let published = |number: usize| HttpInstance {
@@ -77,6 +80,8 @@ pub async fn run(session: &BenchSession, args: &BeatWorkload) -> Result<RunResul
     Ok(run)
 }
 
+/// Measures `--hold`: each instance beats once per interval, as with real clients. Afterwards all instances must be
+/// healthy.
 async fn hold(session: &BenchSession, args: &BeatWorkload, workers: Vec<BeatWorker>) -> Result<RunResult> {
     session.phase("settling", 0);
     time::sleep(args.settle).await;
@@ -87,7 +92,7 @@ async fn hold(session: &BenchSession, args: &BeatWorkload, workers: Vec<BeatWork
     let running: JoinSet<_> = workers.into_iter().map(|worker| pace.keep(worker, Arc::clone(&session.tally))).collect();
     let beats: Latencies = running.join_all().await.into_iter().sum();
     let usage = meter.read();
-    look_for_lost(session, args).await?;
+    count_lost_instances(session, args).await?;
     let mut run = session.result(beats.len(), &usage).with_latencies(&beats);
     run.count("instances", args.instances as u64);
     run.figure("beats_per_second", per(beats.len() as f64, usage.elapsed.as_secs_f64()));
@@ -97,20 +102,26 @@ async fn hold(session: &BenchSession, args: &BeatWorkload, workers: Vec<BeatWork
     Ok(run)
 }
 
-/// Counts an instance as lost if it beat all the time and is not healthy.
-async fn look_for_lost(session: &BenchSession, args: &BeatWorkload) -> Result<()> {
-    let (instances, services, tally) = (args.instances, args.services, Arc::clone(&session.tally));
+/// Queries each service, and counts each instance that is not listed as healthy as lost in the session's tally. Only a
+/// failed query is an error.
+async fn count_lost_instances(session: &BenchSession, args: &BeatWorkload) -> Result<()> {
+    let instances = args.instances;
+    let services = args.services;
+    let tally = Arc::clone(&session.tally);
     let names = session.services(services);
-    let look = move |number: usize, mut caller: HttpCaller| {
-        let (names, tally) = (Arc::clone(&names), Arc::clone(&tally));
+    let check_service = move |number: usize, mut caller: HttpCaller| {
+        let names = Arc::clone(&names);
+        let tally = Arc::clone(&tally);
         async move {
             let expected = instances / services + usize::from(number < instances % services);
             let found = read(&mut caller, &names[number], true).await?;
-            (found..expected).for_each(|_| tally.lost("an instance that beats is not shown healthy"));
+            for _ in found..expected {
+                tally.lost("an instance that beats is not shown healthy");
+            }
             Ok(caller)
         }
     };
-    each(session, "looking", args.load.callers(session), services, look).await
+    each(session, "looking", args.load.callers(session), services, check_service).await
 }
 
 /// A caller, and the instances that it sends beats for.
@@ -144,7 +155,8 @@ impl BeatSchedule {
         self.begin + self.interval.mul_f64(number as f64 / instances as f64)
     }
 
-    /// Sends beats until the end. Latencies are measured from when a beat was due, so a slow server cannot hide its delays.
+    /// Sends beats until the end. Latencies are measured from when a beat was due, so a slow server cannot hide its
+    /// delays.
     async fn keep(self, mut worker: BeatWorker, tally: Arc<CallCounters>) -> Latencies {
         let mut own = latencies();
         loop {

@@ -1,7 +1,7 @@
 //! Runs workers that each make one call after the other, until a time or a count is reached.
 //!
-//! Every call is counted, either in the latencies or as a failure. If the server is slow, the workers also send less, so
-//! compare servers by their operations and CPU time and not by the highest percentile alone.
+//! Every call is counted, either in the latencies or as a failure. If the server is slow, the workers also send less,
+//! so compare servers by their operations and CPU time and not by the highest percentile alone.
 
 use std::{
     sync::{
@@ -60,6 +60,7 @@ pub(crate) trait LoopWorker: Send + 'static {
     fn step(&mut self) -> impl Future<Output = Result<(), CallError>> + Send;
 }
 
+/// The deadline or the number of calls that all workers share.
 struct CallBudget {
     deadline: Option<Instant>,
     operations: Option<u64>,
@@ -67,6 +68,7 @@ struct CallBudget {
 }
 
 impl CallBudget {
+    /// Claims one call. False when the time is over or all calls are claimed.
     fn take(&self) -> bool {
         if self.deadline.is_some_and(|deadline| Instant::now() >= deadline) {
             return false;
@@ -76,7 +78,9 @@ impl CallBudget {
     }
 }
 
-/// Runs all workers. Each makes one call before the measurement begins, because the first call may create things.
+/// Runs all workers concurrently for the duration or the count in `length`, and returns throughput, latencies and
+/// resource usage. Failed calls are counted, and are no error. Each worker first makes one unmeasured call, because the
+/// first call may create things.
 pub(crate) async fn measure<W: LoopWorker>(
     session: &BenchSession,
     length: &RunLength,
@@ -97,7 +101,9 @@ pub(crate) async fn measure<W: LoopWorker>(
     });
     let mut running = JoinSet::new();
     for worker in workers {
-        let (budget, tally, progress) = (Arc::clone(&budget), Arc::clone(&session.tally), session.progress.clone());
+        let budget = Arc::clone(&budget);
+        let tally = Arc::clone(&session.tally);
+        let progress = session.progress.clone();
         running.spawn(async move { repeat(worker, &budget, &tally, &progress).await });
     }
     let all: Latencies = running.join_all().await.into_iter().sum();
@@ -108,6 +114,8 @@ pub(crate) async fn measure<W: LoopWorker>(
     Ok(run)
 }
 
+/// Lets one worker make calls until the budget is used up. Returns the latencies of its successful calls, and counts
+/// the failures.
 async fn repeat(
     mut worker: impl LoopWorker,
     budget: &CallBudget,

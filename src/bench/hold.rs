@@ -43,6 +43,8 @@ pub struct HoldWorkload {
     read: bool,
 }
 
+/// Opens the connections, registers their instances, and leaves them idle. Reports the server's memory after each step,
+/// and its idle CPU time.
 pub async fn run(session: &BenchSession, args: &HoldWorkload) -> Result<RunResult> {
     ensure!(args.connections > 0 && args.services > 0, "--connections and --services must be at least 1");
     let batch = args.instances_per_connection.div_ceil(args.services);
@@ -81,7 +83,8 @@ pub async fn run(session: &BenchSession, args: &HoldWorkload) -> Result<RunResul
     Ok(run)
 }
 
-/// The longest time in microseconds that the server held its registry lock since it started. None if it has no such metric.
+/// The longest time in microseconds that the server held its registry lock since it started. None if it has no such
+/// metric.
 async fn longest_lock_hold(session: &BenchSession) -> Option<u64> {
     let page = HttpCaller::new(session, 0).call(message::metrics()).await.ok()?;
     let page = String::from_utf8_lossy(&page);
@@ -99,6 +102,7 @@ struct ResidentMemory {
     held: Option<u64>,
 }
 
+/// Adds the memory figures to the result: the totals, and the growth per connection and per instance.
 fn memory(run: &mut RunResult, args: &HoldWorkload, bytes: &ResidentMemory) {
     let mut each = |name: &str, from: Option<u64>, to: Option<u64>, count: usize| {
         if let (Some(from), Some(to), true) = (from, to, count > 0) {
@@ -120,6 +124,7 @@ fn memory(run: &mut RunResult, args: &HoldWorkload, bytes: &ResidentMemory) {
     run.maybe("rss_bytes_settled", bytes.settled);
 }
 
+/// Adds the numbers of connections and instances to the result, and the time and CPU that the registrations took.
 fn loading_cost(run: &mut RunResult, args: &HoldWorkload, load: &ResourceUsage) {
     run.count("connections", args.connections as u64);
     let instances = args.connections * args.instances_per_connection;
@@ -134,6 +139,7 @@ fn loading_cost(run: &mut RunResult, args: &HoldWorkload, load: &ResourceUsage) 
     }
 }
 
+/// Idles for `--duration`, and returns a meter that has run since the start of that time.
 async fn hold(session: &BenchSession, args: &HoldWorkload) -> Result<ResourceMeter> {
     session.phase("holding", args.duration.as_secs());
     let meter = session.meter()?;
@@ -145,7 +151,8 @@ async fn hold(session: &BenchSession, args: &HoldWorkload) -> Result<ResourceMet
     Ok(meter)
 }
 
-/// Registers the share of each client. Several clients work at the same time, and each makes one call after the other.
+/// Has each client register `per_connection` instances, spread over `services` services, with several clients at a
+/// time. Returns the clients, in any order, and the latencies. Fails at the first error.
 pub(crate) async fn publish(
     session: &BenchSession,
     per_connection: usize,
@@ -154,7 +161,8 @@ pub(crate) async fn publish(
 ) -> Result<(Vec<NacosClient>, Latencies)> {
     let names = session.services(services);
     session.phase("registering", clients.len() as u64);
-    let (mut done, mut all) = (Vec::with_capacity(clients.len()), latencies());
+    let mut done = Vec::with_capacity(clients.len());
+    let mut all = latencies();
     let running = stream::iter(clients.into_iter().enumerate()).map(|(number, client)| {
         tokio::spawn(publish_share(client, number, share(number, per_connection, services), Arc::clone(&names)))
     });
@@ -168,8 +176,8 @@ pub(crate) async fn publish(
     Ok((done, all))
 }
 
-/// The number of instances of a connection, by service. Instance k belongs to service k modulo `services`, and each connection
-/// gets the next `per_connection` instances.
+/// The number of instances of a connection, by service. Instance k belongs to service k modulo `services`, and each
+/// connection gets the next `per_connection` instances.
 fn share(connection: usize, per_connection: usize, services: usize) -> BTreeMap<usize, usize> {
     let mut share = BTreeMap::new();
     for number in connection * per_connection..(connection + 1) * per_connection {
@@ -178,6 +186,8 @@ fn share(connection: usize, per_connection: usize, services: usize) -> BTreeMap<
     share
 }
 
+/// Registers the instances of client `number`, with one call per service. `share` maps an index of `names` to a number
+/// of instances. Returns the client and the latencies.
 async fn publish_share(
     client: NacosClient,
     number: usize,
@@ -195,7 +205,8 @@ async fn publish_share(
     Ok((client, own))
 }
 
-/// Queries one service, to notice a server that confirms registrations and forgets them.
+/// Waits until the first service lists all its instances, to notice a server that confirms registrations and forgets
+/// them. Fails after the session's timeout.
 async fn spot_check(session: &BenchSession, args: &HoldWorkload, clients: &[NacosClient]) -> Result<()> {
     let instances = args.connections * args.instances_per_connection;
     let expected = instances / args.services + usize::from(!instances.is_multiple_of(args.services));
@@ -203,6 +214,7 @@ async fn spot_check(session: &BenchSession, args: &HoldWorkload, clients: &[Naco
     session.visible(client, &session.service(0), expected).await
 }
 
+/// Queries each service once, so that the lists which the server caches count in its memory.
 async fn read_all(session: &BenchSession, args: &HoldWorkload, clients: &[NacosClient]) -> Result<()> {
     let client = clients.first().context("no client is left to read")?;
     session.phase("reading", args.services as u64);

@@ -1,5 +1,5 @@
-//! `roster bench http-query`: queries one service over HTTP, without subscribing to it. Every response is parsed, and its
-//! instances are counted.
+//! `roster bench http-query`: queries one service over HTTP, without subscribing to it. Every response is parsed, and
+//! its instances are counted.
 
 use std::{sync::Arc, time::Duration};
 
@@ -31,6 +31,7 @@ pub struct HttpQueryWorkload {
     instances: usize,
 }
 
+/// Registers one service over HTTP, measures queries for it once all nodes list it, and deregisters it.
 pub async fn run(session: &BenchSession, args: &HttpQueryWorkload) -> Result<RunResult> {
     args.load.check()?;
     let service = session.service(0);
@@ -54,7 +55,8 @@ struct HttpQueryWorker {
 }
 
 impl HttpQueryWorker {
-    /// Waits until this caller's node has the instances that were registered at other nodes.
+    /// Waits until this caller's node has the instances that were registered at other nodes. Fails after the session's
+    /// timeout.
     async fn visible(&mut self, session: &BenchSession) -> Result<()> {
         let deadline = time::Instant::now() + session.target.timeout;
         loop {
@@ -72,7 +74,8 @@ impl LoopWorker for HttpQueryWorker {
     }
 }
 
-/// Returns the number of instances that a service has.
+/// Queries a service over HTTP, and returns the number of listed instances. A malformed list, or that of another
+/// service, is an error.
 pub async fn read(caller: &mut HttpCaller, service: &str, healthy_only: bool) -> Result<usize, CallError> {
     let body = caller.call(message::list(service, healthy_only)).await?;
     let view: ListedService =

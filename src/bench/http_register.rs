@@ -34,6 +34,7 @@ pub struct HttpRegisterWorkload {
     same: bool,
 }
 
+/// Measures registrations over HTTP in a closed loop, and then deregisters all instances.
 pub async fn run(session: &BenchSession, args: &HttpRegisterWorkload) -> Result<RunResult> {
     args.load.check()?;
     let step = args.load.connections;

@@ -1,10 +1,16 @@
 //! `roster bench`, the load generator (feature `load`). It measures any server that speaks the Nacos naming protocol.
 //!
+//! Take one call of `roster bench register`. [`run`] creates a session for the server, with service names that no
+//! earlier run has used. The workload opens its connections, and creates a worker for each call in flight. The closed
+//! loop lets a worker register an instance, records the latency or counts the failure, and starts the next call at
+//! once. When the time is over, the latencies of all workers are merged and printed, with the CPU time and the memory
+//! of the server if its process id is known.
+//!
 //! - Each workload is a subcommand with its own file. `register.rs` is the simplest one: start there.
-//! - `session.rs` has what all workloads need, `closed_loop.rs` makes calls as fast as they are answered, and `report.rs` prints
-//!   the results.
-//! - The gRPC client is in `roster_chaos::client`, the HTTP client in `http/`. They share only the protobuf envelope with the
-//!   server, so that they do not repeat its mistakes.
+//! - `session.rs` has what all workloads need, `closed_loop.rs` makes calls as fast as they are answered, and
+//!   `report.rs` prints the results.
+//! - The gRPC client is in `roster_chaos::client`, the HTTP client in `http/`. They share only the protobuf envelope
+//!   with the server, so that they do not repeat its mistakes.
 //!
 //! Failed calls, wrong responses and lost pushes are counted, and make the command fail.
 
@@ -18,6 +24,7 @@ mod hold;
 mod http;
 mod http_query;
 mod http_register;
+mod overload;
 mod persist;
 mod push;
 mod query;
@@ -41,7 +48,15 @@ pub struct BenchArgs {
     #[command(flatten)]
     common: CommonBenchArgs,
     #[command(subcommand)]
-    workload: Workload,
+    command: BenchCommand,
+}
+
+#[derive(clap::Subcommand)]
+enum BenchCommand {
+    #[command(flatten)]
+    Measure(Workload),
+    /// Overload a temporary cluster in several ways, and check that only the caller who causes it is slowed
+    Overload(overload::OverloadWorkload),
 }
 
 #[derive(clap::Args)]
@@ -134,15 +149,22 @@ pub fn run(args: BenchArgs) -> LocalBoxFuture<'static, Result<ExitCode>> {
     Box::pin(execute(args))
 }
 
+/// Runs the workload against one target after the other, and prints a common report. `persist` gets a temporary cluster
+/// unless `--servers` is given.
 async fn execute(mut args: BenchArgs) -> Result<ExitCode> {
-    let own = match &args.workload {
+    let workload = match args.command {
+        BenchCommand::Measure(workload) => workload,
+        BenchCommand::Overload(scenario) => return overload::run(&scenario, args.common.json).await,
+    };
+    let own = match &workload {
         Workload::Persist(persist) if args.common.servers.is_empty() => {
             Some(persist.start_nodes(&args.common.context_path)?)
         }
         _ => None,
     };
     if let Some(own) = &own {
-        (args.common.servers, args.common.server_pid) = (own.addresses(), own.pids());
+        args.common.servers = own.addresses();
+        args.common.server_pid = own.pids();
     }
     let targets = args.common.targets()?;
     let mut runs = Vec::new();
@@ -150,11 +172,11 @@ async fn execute(mut args: BenchArgs) -> Result<ExitCode> {
         target.context = args.common.context_path.clone();
         let mut session = BenchSession::new(target, args.common.json);
         session.log_in().await?;
-        runs.extend(args.workload.run(&session).await?);
+        runs.extend(workload.run(&session).await?);
         session.progress.finish_and_clear();
     }
-    let mut report = BenchReport::new(args.workload.name(), runs);
-    match args.workload {
+    let mut report = BenchReport::new(workload.name(), runs);
+    match workload {
         // Its runs have different loads, so they cannot be compared.
         Workload::Persist(_) => report.ratios.clear(),
         Workload::Scale(_) => report.goals = scale::GOALS,
@@ -165,9 +187,11 @@ async fn execute(mut args: BenchArgs) -> Result<ExitCode> {
 }
 
 impl CommonBenchArgs {
+    /// What to measure: one cluster for `--servers`, or else a separate target for each `--server`.
     fn targets(&self) -> Result<Vec<BenchTarget>> {
         let given = if self.servers.is_empty() { &self.server } else { &self.servers };
-        let (servers, pids) = (given.len(), self.server_pid.len());
+        let servers = given.len();
+        let pids = self.server_pid.len();
         ensure!(
             pids == 0 || pids == servers,
             "there are {servers} servers but {pids} --server-pid. Give one for each server, or none"

@@ -1,8 +1,9 @@
 //! `roster bench push`: changes an instance and measures when each subscriber gets the push.
 //!
-//! The time begins when the publisher gets its response, and is measured for every subscriber and every change. The next change
-//! waits until all subscribers have the last one. A subscriber that gets nothing is counted as lost, and enters the percentiles
-//! with the longest wait. Pushes are parsed only after all have arrived, so that parsing does not delay the measurement.
+//! The time begins when the publisher gets its response, and is measured for every subscriber and every change. The
+//! next change waits until all subscribers have the last one. A subscriber that gets nothing is counted as lost, and
+//! enters the percentiles with the longest wait. Pushes are parsed only after all have arrived, so that parsing does
+//! not delay the measurement.
 
 use std::{
     sync::{
@@ -72,6 +73,8 @@ impl SubscriberNodes {
     }
 }
 
+/// Changes one instance `--rounds` times, and reports how long the pushes took to reach the subscribers. `placing`
+/// chooses their nodes.
 pub(crate) async fn run(session: &BenchSession, args: &PushWorkload, placing: SubscriberNodes) -> Result<RunResult> {
     ensure!(args.subscribers > 0 && args.instances > 0, "--subscribers and --instances must be at least 1");
     let participants = Participants::connect(session, args, placing).await?;
@@ -126,6 +129,7 @@ pub(crate) struct Inbox {
 }
 
 impl Inbox {
+    /// The callback of one subscriber. It stores pushes unparsed, and wakes the reader once enough have arrived.
     pub(crate) fn push_handler(self: &Arc<Self>, subscriber: usize) -> PushCallback {
         let inbox = Arc::clone(self);
         Arc::new(move |push| {
@@ -141,14 +145,16 @@ impl Inbox {
         self.arrived.lock().clear();
     }
 
-    /// Waits until each client has a push that `is_awaited`, or `until`. Returns when each of them arrived.
+    /// Consumes pushes until each client has got one that `is_awaited`, at most until `until`. Returns the arrival time
+    /// for each client, or `None` if it got no such push.
     pub(crate) async fn arrivals(
         &self,
         clients: usize,
         until: Instant,
         is_awaited: &dyn Fn(&ReceivedPush) -> bool,
     ) -> Vec<Option<Instant>> {
-        let (mut arrivals, mut missing) = (vec![None; clients], clients);
+        let mut arrivals = vec![None; clients];
+        let mut missing = clients;
         while missing > 0 {
             let pushes = self.take(missing, until.into()).await;
             if pushes.is_empty() {
@@ -170,6 +176,7 @@ impl Inbox {
         std::mem::take(&mut *self.arrived.lock())
     }
 
+    /// Waits until the inbox has `wanted` pushes, at most until `until`.
     async fn wait_for(&self, wanted: usize, until: time::Instant) {
         self.wanted.store(wanted, SeqCst);
         while self.arrived.lock().len() < wanted {
@@ -181,6 +188,7 @@ impl Inbox {
 }
 
 impl Participants {
+    /// Registers the instances, connects and subscribes all subscribers, and waits until their initial pushes are over.
     async fn connect(session: &BenchSession, args: &PushWorkload, placing: SubscriberNodes) -> Result<Self> {
         let target = &session.target;
         let service = session.service(0);
@@ -217,9 +225,13 @@ impl Participants {
         Ok(Self { service, publisher, inbox, bystander, _others: others })
     }
 
+    /// Changes the instance once, and adds each subscriber's latency to `times`. A push that does not arrive within
+    /// `--wait` counts as lost.
     async fn round(&self, session: &BenchSession, args: &PushWorkload, round: u64, times: &mut PushLatencies) {
         self.inbox.clear();
-        self.bystander.iter().for_each(Bystander::reset);
+        if let Some(bystander) = &self.bystander {
+            bystander.reset();
+        }
         let instance = changed(round);
         let requested = Instant::now();
         if let Err(error) = self.publisher.register(&self.service, &instance).await {
@@ -242,11 +254,14 @@ impl Participants {
         }
         let each = arrivals.into_iter().map(|arrived| arrived.map_or(args.wait, |arrived| arrived - replied));
         record(&mut times.last, each.clone().max().unwrap_or_default());
-        each.for_each(|time| record(&mut times.from_reply, time));
+        for time in each {
+            record(&mut times.from_reply, time);
+        }
     }
 }
 
-/// Registers an instance of another service again and again. It has its own thread, so that it does not wait for the subscribers.
+/// Registers an instance of another service again and again. It has its own thread, so that it does not wait for the
+/// subscribers.
 struct Bystander {
     /// The slowest registration since the last reset.
     slowest: watch::Sender<Duration>,
@@ -254,10 +269,13 @@ struct Bystander {
 }
 
 impl Bystander {
+    /// Starts the thread that registers at the first node, until the bystander is dropped.
     fn start(session: &BenchSession) -> Result<Self> {
-        let (address, tally) = (session.target.node(0).address.clone(), session.tally.clone());
-        let (service, slowest, stop) =
-            (session.service(1), watch::Sender::new(Duration::ZERO), CancellationToken::new());
+        let address = session.target.node(0).address.clone();
+        let tally = session.tally.clone();
+        let service = session.service(1);
+        let slowest = watch::Sender::new(Duration::ZERO);
+        let stop = CancellationToken::new();
         let this = Self { slowest: slowest.clone(), _running: stop.clone().drop_guard() };
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         std::thread::spawn(move || {
@@ -282,18 +300,21 @@ impl Bystander {
         self.slowest.send_replace(Duration::ZERO);
     }
 
-    /// Also counts the registration that is on its way, for up to `wait`.
+    /// The slowest registration since the last reset, including the registration in flight. Returns `wait` if that does
+    /// not end within `wait`.
     async fn slowest(&self, wait: Duration) -> Duration {
         let mut slowest = self.slowest.subscribe();
         if time::timeout(wait, slowest.changed()).await.is_ok() { *slowest.borrow() } else { wait }
     }
 }
 
+/// The instance that changes, in this version. Versions have seven digits, so that all messages have the same size.
 fn changed(version: u64) -> ClientInstance {
     ClientInstance::new(0, 8080, 1_000_000 + version)
 }
 
-/// Checks a push with the changed instance. It must contain all other instances too.
+/// Whether a push contains `change`. Counts a wrong answer if the push is malformed, or has the change but not the
+/// expected number of `instances`.
 fn shows(session: &BenchSession, push: &ReceivedPush, change: &ListedInstance, instances: usize) -> bool {
     let view = match push.view() {
         Ok(view) => view,
@@ -309,7 +330,7 @@ fn shows(session: &BenchSession, push: &ReceivedPush, change: &ListedInstance, i
     shows
 }
 
-/// Waits until no push arrives for a while.
+/// Waits until no push has arrived for a second. Fails if pushes still arrive after [`WAIT_FOR_QUIET`].
 pub(crate) async fn quiet(session: &BenchSession) -> Result<()> {
     let deadline = Instant::now() + WAIT_FOR_QUIET;
     loop {

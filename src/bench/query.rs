@@ -1,5 +1,5 @@
-//! `roster bench query`: queries one service over gRPC, without subscribing to it. Every response is parsed, and its instances
-//! are counted.
+//! `roster bench query`: queries one service over gRPC, without subscribing to it. Every response is parsed, and its
+//! instances are counted.
 
 use std::{iter::repeat_n, sync::Arc};
 
@@ -21,6 +21,7 @@ pub struct QueryWorkload {
     pub instances: usize,
 }
 
+/// Registers one service, waits until it is visible, and measures gRPC queries for it in a closed loop.
 pub async fn run(session: &BenchSession, args: &QueryWorkload) -> Result<RunResult> {
     args.load.check()?;
     let service = session.service(0);

@@ -1,5 +1,5 @@
-//! `roster bench register`: registers instances over gRPC again and again. The metadata changes each time, so the server always
-//! has something to do.
+//! `roster bench register`: registers instances over gRPC again and again. The metadata changes each time, so the
+//! server always has something to do.
 
 use std::sync::Arc;
 
@@ -21,6 +21,7 @@ pub struct RegisterWorkload {
     services: Option<usize>,
 }
 
+/// Measures gRPC registrations in a closed loop, with `--in-flight` workers on each connection.
 pub async fn run(session: &BenchSession, args: &RegisterWorkload) -> Result<RunResult> {
     let GrpcLoad { connections, in_flight, .. } = args.load;
     args.load.check()?;

@@ -1,5 +1,5 @@
-//! The report of a workload, printed as a table or as JSON. Both contain the same values. A value that was not measured is
-//! missing, not 0.
+//! The report of a workload, printed as a table or as JSON. Both contain the same values. A value that was not measured
+//! is missing, not 0.
 
 use std::{process::ExitCode, time::Duration};
 
@@ -82,7 +82,7 @@ pub struct Percentiles {
 }
 
 impl Percentiles {
-    /// None if nothing was recorded.
+    /// The percentiles of a histogram, in microseconds. None if it is empty.
     pub fn of(latencies: &Latencies) -> Option<Self> {
         let at = |quantile| latencies.value_at_quantile(quantile);
         (!latencies.is_empty()).then(|| Self {
@@ -131,11 +131,13 @@ impl RunResult {
         run
     }
 
+    /// Adds the operations per second.
     pub(crate) fn with_rate(mut self) -> Self {
         self.ops_per_second = Some(rounded(per(self.ops as f64, self.seconds)));
         self
     }
 
+    /// Sets the heading of this run's column, in place of the server's address.
     pub(crate) fn headed(mut self, heading: String) -> Self {
         self.heading = Some(heading);
         self
@@ -146,22 +148,26 @@ impl RunResult {
         self
     }
 
+    /// Adds a named value, rounded to three decimals. A value that is not finite is left out.
     pub fn figure(&mut self, name: &str, value: f64) {
         if value.is_finite() {
             self.figures.0.push((name.to_owned(), rounded(value).into()));
         }
     }
 
+    /// Adds a named integer.
     pub fn count(&mut self, name: &str, value: u64) {
         self.figures.0.push((name.to_owned(), value.into()));
     }
 
+    /// Adds a named integer, if it was measured.
     pub(crate) fn maybe(&mut self, name: &str, value: Option<u64>) {
         if let Some(value) = value {
             self.count(name, value);
         }
     }
 
+    /// Adds the median, the 99th percentile and the maximum under the prefix `name`, unless the histogram is empty.
     pub(crate) fn percentiles(&mut self, name: &str, latencies: &Latencies) {
         if let Some(percentiles) = Percentiles::of(latencies) {
             self.count(&format!("{name}_p50_us"), percentiles.p50);
@@ -170,6 +176,7 @@ impl RunResult {
         }
     }
 
+    /// Whether any call failed, any answer was wrong, or anything was lost.
     fn failed(&self) -> bool {
         self.errors + self.wrong + self.lost > 0
     }
@@ -205,6 +212,7 @@ impl BenchReport {
         Self { workload, runs, ratios: ratios.unwrap_or_default(), goals: &[] }
     }
 
+    /// Prints the report as JSON, or as a table followed by the first failures of each run.
     pub(crate) fn print(&self, json: bool) -> anyhow::Result<()> {
         if json {
             print(format_args!("{}", serde_json::to_string(self)?))?;
@@ -223,13 +231,16 @@ impl BenchReport {
         if self.runs.iter().any(RunResult::failed) { ExitCode::FAILURE } else { ExitCode::SUCCESS }
     }
 
+    /// A table with a row for each value, and columns for the runs, their ratios to the first run, and the goals.
     fn table(&self) -> Table {
         let mut table = Table::new();
         table.load_style(presets::NOTHING);
         let mut header = vec![self.workload.to_owned()];
         header.extend(self.runs.iter().map(|run| run.heading.as_ref().unwrap_or(&run.server).clone()));
         header.extend((2..2 + self.ratios.len()).map(|number| format!("{number} to 1")));
-        header.extend((!self.goals.is_empty()).then(|| "required".to_owned()));
+        if !self.goals.is_empty() {
+            header.push("required".to_owned());
+        }
         table.set_header(header);
         let columns: Vec<Vec<(String, f64)>> = self.runs.iter().map(RunResult::values).collect();
         let mut names = Vec::new();
@@ -247,7 +258,7 @@ impl BenchReport {
                 ratios.get(name).and_then(Value::as_f64).map_or_else(String::new, |ratio| format!("{ratio:.2}"))
             }));
             let goal = self.goals.iter().find(|(known, _)| known == name);
-            row.extend(goal.map(|(_, most)| format!("≤ {}", shown(name, *most))));
+            row.extend(goal.map(|(_, limit)| format!("≤ {}", shown(name, *limit))));
             table.add_row(row);
         }
         for column in table.column_iter_mut().skip(1) {
@@ -257,6 +268,7 @@ impl BenchReport {
     }
 }
 
+/// Divides each value of `run` by the same value of `first`. Skips values that are missing or 0 in `first`.
 fn ratios(first: &RunResult, run: &RunResult) -> Map<String, Value> {
     let base = first.values();
     run.values()
@@ -287,10 +299,12 @@ fn shown(name: &str, value: f64) -> String {
     if value.fract() == 0.0 { format!("{value:.0}") } else { format!("{value:.3}") }
 }
 
+/// `amount / divisor`, or 0 unless the divisor is positive.
 pub(crate) fn per(amount: f64, divisor: f64) -> f64 {
     if divisor > 0.0 { amount / divisor } else { 0.0 }
 }
 
+/// Rounds to three decimals.
 fn rounded(value: f64) -> f64 {
     (value * 1000.0).round() / 1000.0
 }

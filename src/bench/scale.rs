@@ -1,8 +1,8 @@
 //! `roster bench scale`: measures what a very large registry costs while little changes.
 //!
-//! It starts a temporary node and fills it. Then it measures the costs of one change per second, the time of queries meanwhile,
-//! and the time of queries while all publishers disconnect at once. With `--against` it measures another binary first and
-//! compares the two.
+//! It starts a temporary node and fills it. Then it measures the costs of one change per second, the time of queries
+//! meanwhile, and the time of queries while all publishers disconnect at once. With `--against` it measures another
+//! binary first and compares the two.
 
 use std::{path::PathBuf, time::Duration};
 
@@ -74,12 +74,14 @@ pub async fn run(session: &BenchSession, args: &ScaleWorkload) -> Result<Vec<Run
     for binary in args.against.iter().chain([&binary]) {
         let node = TemporaryCluster::start(binary, 1, &args.dir.clone().unwrap_or_else(std::env::temp_dir), &[])?;
         let (own, publisher) = session.with_node(runs.len(), node).await?;
-        runs.push(one(&own, args, publisher).await?.headed(binary.display().to_string()));
+        runs.push(measure_node(&own, args, publisher).await?.headed(binary.display().to_string()));
     }
     Ok(runs)
 }
 
-async fn one(session: &BenchSession, args: &ScaleWorkload, publisher: NacosClient) -> Result<RunResult> {
+/// Fills one node, and measures its memory, the cost of one change per second, and the slowest query during the changes
+/// and while all publishers disconnect.
+async fn measure_node(session: &BenchSession, args: &ScaleWorkload, publisher: NacosClient) -> Result<RunResult> {
     let idle = resident(session, args.settle).await?;
     let clients = session.connect_all(args.connections, |_| ignore_pushes()).await?;
     let (clients, registering) = hold::publish(session, args.instances_per_connection, args.services, clients).await?;
@@ -87,13 +89,15 @@ async fn one(session: &BenchSession, args: &ScaleWorkload, publisher: NacosClien
 
     session.phase("changing", 0);
     let changed = session.service(args.services);
-    let (meter, written) = (session.meter()?, disk_bytes(session)?);
+    let meter = session.meter()?;
+    let written = disk_bytes(session)?;
     let quiet = async {
         time::sleep(args.duration).await;
         Ok(())
     };
     beside_changes(&publisher, &changed, quiet).await?;
-    let (usage, written) = (meter.read(), disk_bytes(session)? - written);
+    let usage = meter.read();
+    let written = disk_bytes(session)? - written;
     let length = RunLength { duration: args.duration, count: Some(args.queries) };
     let beside = beside_changes(&publisher, &changed, slowest_query(session, 1, length)).await?;
 
@@ -119,18 +123,20 @@ async fn one(session: &BenchSession, args: &ScaleWorkload, publisher: NacosClien
     Ok(run)
 }
 
-/// The memory of the node, after a pause.
+/// Sleeps for `settle`, and returns the resident memory of the node in bytes.
 pub(crate) async fn resident(session: &BenchSession, settle: Duration) -> Result<u64> {
     session.phase("settling", 0);
     time::sleep(settle).await;
     Ok(ProcessStats::of(&session.target.pids)?.context("the process id of the node is missing")?.resident_bytes)
 }
 
+/// The bytes that the server processes have written to disk so far.
 fn disk_bytes(session: &BenchSession) -> Result<u64> {
     session.target.pids.iter().map(|pid| written_bytes(*pid)).sum()
 }
 
-/// Does some work while one instance changes every second.
+/// Awaits `work` while `client` changes an instance of `service` every second. A failed change cancels the work, and is
+/// returned as the error.
 async fn beside_changes<T>(client: &NacosClient, service: &str, work: impl Future<Output = Result<T>>) -> Result<T> {
     let changes = async {
         for version in 1.. {
@@ -145,7 +151,8 @@ async fn beside_changes<T>(client: &NacosClient, service: &str, work: impl Futur
     }
 }
 
-/// Returns the slowest query in microseconds. Each `part` of a run needs another number, so that each has its own service.
+/// Runs the query workload for `length`, and returns its highest latency in microseconds, or `None` if no query
+/// succeeded. Each call needs another `part`, so that it gets a service of its own.
 async fn slowest_query(session: &BenchSession, part: usize, length: RunLength) -> Result<Option<u64>> {
     let mut own = session.again(part);
     own.tally = session.tally.clone();

@@ -1,5 +1,5 @@
-//! What every workload needs: the servers, the counters, the progress bar and service names. No two runs use the same service
-//! names, so a run never sees the instances of an earlier one.
+//! What every workload needs: the servers, the counters, the progress bar and service names. No two runs use the same
+//! service names, so a run never sees the instances of an earlier one.
 
 use std::{
     io::IsTerminal,
@@ -25,7 +25,8 @@ const DEFAULT_PORT: u16 = 8848;
 /// Longest wait for a temporary node to start.
 const START: Duration = Duration::from_secs(60);
 const RETRY: Duration = Duration::from_millis(50);
-/// How many connections are opened at the same time. With more, the limit would be the kernel's queue for new connections.
+/// How many connections are opened at the same time. With more, the limit would be the kernel's queue for new
+/// connections.
 const CONNECTING_AT_ONCE: usize = 32;
 
 /// The servers to measure: one server, or the nodes of one cluster.
@@ -48,6 +49,7 @@ pub struct BenchNode {
 }
 
 impl BenchTarget {
+    /// Builds a target from the `host[:port]` of its nodes. Fails if there is no node.
     pub fn parse(servers: &[String], pids: Vec<u32>, timeout: Duration) -> Result<Self> {
         let nodes: Vec<BenchNode> =
             servers.iter().map(|server| BenchNode::parse(server, timeout)).collect::<Result<_>>()?;
@@ -96,6 +98,7 @@ pub struct BenchSession {
 }
 
 impl BenchSession {
+    /// Creates a session with unique service names. Shows a progress bar on a terminal, unless `quiet`.
     pub fn new(target: BenchTarget, quiet: bool) -> Self {
         let progress =
             if quiet || !std::io::stderr().is_terminal() { ProgressBar::hidden() } else { ProgressBar::new(0) };
@@ -106,7 +109,8 @@ impl BenchSession {
 
     /// Creates the next run against the same servers, with new counters and service names.
     pub fn again(&self, run: usize) -> Self {
-        let (target, progress) = (self.target.clone(), self.progress.clone());
+        let target = self.target.clone();
+        let progress = self.progress.clone();
         Self { target, tally: Arc::default(), progress, id: format!("{}-{run}", self.id), _node: None }
     }
 
@@ -127,15 +131,19 @@ impl BenchSession {
         }
     }
 
-    /// Logs in like the commands of `roster`. Without a login, requests have no token.
+    /// Logs in with the credentials in `ROSTER_LOGIN`, and stores the token for later connections to all nodes. Does
+    /// nothing without credentials.
     pub async fn log_in(&mut self) -> Result<()> {
         let Some((user, password)) = login_of_commands() else { return Ok(()) };
         let answer = HttpCaller::new(self, 0).call(message::login(&user, &password)).await.context("cannot log in")?;
         let token = message::token(&answer)?;
-        self.target.nodes.iter_mut().for_each(|node| node.address.token = Some(token.clone()));
+        for node in &mut self.target.nodes {
+            node.address.token = Some(token.clone());
+        }
         Ok(())
     }
 
+    /// The name of the service with this number. It is unique to this run.
     pub fn service(&self, number: usize) -> String {
         format!("bench-{}-{number:05}", self.id)
     }
@@ -145,11 +153,12 @@ impl BenchSession {
         Arc::new((0..count).map(|number| self.service(number)).collect())
     }
 
+    /// Starts to measure the time, and the CPU and memory of the servers.
     pub(crate) fn meter(&self) -> Result<ResourceMeter> {
         ResourceMeter::start(&self.target.pids)
     }
 
-    /// Shows a new phase with its number of steps. 0 means that the number is unknown.
+    /// Restarts the progress bar with the label `name` and a total of `length`, which is 0 if it is unknown.
     pub fn phase(&self, name: &'static str, length: u64) {
         let template = if length == 0 { "{msg:12} {pos}" } else { "{msg:12} {wide_bar} {pos}/{len}" };
         if let Ok(style) = ProgressStyle::with_template(template) {
@@ -165,7 +174,8 @@ impl BenchSession {
         Ok(NacosClient::connect(&self.target.node(0).address, Arc::clone(&self.tally), ignore_pushes()).await?)
     }
 
-    /// Opens connections, spread over all nodes. Fails if one of them fails, because fewer clients would be another workload.
+    /// Opens connections, spread over all nodes. Fails if one of them fails, because fewer clients would be another
+    /// workload.
     pub(crate) async fn connect_all(
         &self,
         count: usize,
@@ -174,7 +184,8 @@ impl BenchSession {
         self.connect_to(count, |index| self.target.node(index), on_push).await
     }
 
-    /// Opens one connection to each of these nodes.
+    /// Opens `count` connections, and returns them in order. `node` and `on_push` give the node and the push callback
+    /// for each index.
     pub(crate) async fn connect_to<'a>(
         &self,
         count: usize,
@@ -183,10 +194,13 @@ impl BenchSession {
     ) -> Result<Vec<NacosClient>> {
         self.phase("connecting", count as u64);
         let opening = stream::iter(0..count).map(|index| {
-            let (address, tally, on_push) = (node(index).address.clone(), Arc::clone(&self.tally), on_push(index));
+            let address = node(index).address.clone();
+            let tally = Arc::clone(&self.tally);
+            let on_push = on_push(index);
             tokio::spawn(async move { NacosClient::connect(&address, tally, on_push).await })
         });
-        let (mut opening, mut clients) = (opening.buffered(CONNECTING_AT_ONCE), Vec::with_capacity(count));
+        let mut opening = opening.buffered(CONNECTING_AT_ONCE);
+        let mut clients = Vec::with_capacity(count);
         while let Some(opened) = opening.next().await {
             let client = opened.context("a connecting task panicked")?;
             clients.push(client.with_context(|| format!("connection {}", clients.len()))?);
@@ -195,7 +209,8 @@ impl BenchSession {
         Ok(clients)
     }
 
-    /// Waits until a query returns that many instances. The Java server answers a registration before queries show it.
+    /// Waits until a query of `service` returns exactly `hosts` instances, and fails after the session's timeout. The
+    /// Java server answers a registration before queries show it.
     pub async fn visible(&self, client: &NacosClient, service: &str, hosts: usize) -> Result<()> {
         let deadline = time::Instant::now() + self.target.timeout;
         loop {

@@ -1,72 +1,50 @@
-//! Bridges to other registries. Each follows an origin and feeds an `roster_engine::import::Importer`. Start at [`Bridges::run`].
+//! Bridges to other registries, called origins: a Nacos during a migration, a linked site, or Kubernetes.
+//!
+//! Suppose an application registers an instance in Nacos during a migration. [`Bridges::run`] has started an import
+//! task on the one node that is responsible for that origin. Nacos pushes the service to the task, which queues the
+//! service (`nacos/follow.rs`) and reads it in full over HTTP (`nacos/session.rs`). The task gives the list to its
+//! `roster_engine::import::Importer`, which works out the writes that the registry needs, and passes these to the
+//! engine (`task.rs`). From there Distro replicates the instance, and subscribers get a push. Persistent data, such as
+//! a config, is proposed to Raft instead. Whatever cannot be copied is recorded as a difference, which `roster migrate
+//! status` shows.
 //!
 //! - `task.rs`: what all bridges share: the importer, retries, and the report for operators.
+//! - `blocker.rs`: what refuses a step that would lose data or callers.
 //! - `remote.rs`: HTTP, gRPC, TLS, login and rate limit towards another server.
-//! - `nacos/`: a migration. `site.rs`: a linked site. `kubernetes/`: Services in both directions (feature `kubernetes`).
+//! - `nacos/`: a migration. `site.rs`: a linked site. `kubernetes/`: Services in both directions (feature
+//!   `kubernetes`).
 
+pub mod blocker;
 #[cfg(feature = "kubernetes")]
 mod kubernetes;
+mod kubernetes_scope;
 pub mod nacos;
 pub mod remote;
 pub mod site;
 pub mod task;
 
-use std::{collections::BTreeMap, str::FromStr, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use compact_str::{CompactString, format_compact};
 use futures_util::future::BoxFuture;
+use hyper::{HeaderMap, Response, StatusCode, header::USER_AGENT};
+pub use kubernetes_scope::{KubernetesScope, KubernetesScopeError};
 use parking_lot::Mutex;
 use roster_cluster::raft::{Consensus, GroupError};
 use roster_model::{Origin, OriginOperation, OriginSettings, Proposal};
 use roster_runtime::connection::Connections;
-use thiserror::Error;
 use tokio::{task::JoinSet, time::sleep};
 
 use self::task::{BridgeReport, BridgeTask, Direction};
 
-/// Pause between two looks at which bridges this node has to run.
+/// Pause between two checks of which bridges this node has to run.
 const PAUSE: Duration = Duration::from_millis(200);
-/// So many nodes register Roster's instances in Nacos. It lists equal ones once, and keeps them while one connection lives.
+/// The number of nodes that register Roster's instances in Nacos. Nacos lists equal instances once and keeps them while
+/// any of their connections lives, so a second exporter covers the failure of the first.
 const EXPORTERS: usize = 2;
-/// The instances from Kubernetes stay so long after its setting was removed. Other nodes may still have it in a rolling update.
+/// How long the instances from Kubernetes stay when the importing node lacks the setting `kubernetes_namespaces`.
+/// During a rolling update other nodes may have the setting.
 const UNSET_GRACE: Duration = Duration::from_secs(300);
-
-/// The Kubernetes namespaces whose Services are bridged: `*`, or names with commas between them. Empty means no bridge.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct KubernetesScope(pub Vec<String>);
-
-/// Why a text is no [`KubernetesScope`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-pub enum KubernetesScopeError {
-    /// The cargo feature is off.
-    #[error(
-        "this build has no bridge to Kubernetes; use a package or the image, or build with `--features kubernetes`"
-    )]
-    NotBuilt,
-    /// A name is illegal.
-    #[error("must be * or names of Kubernetes namespaces, separated by commas")]
-    Illegal,
-}
-
-impl FromStr for KubernetesScope {
-    type Err = KubernetesScopeError;
-
-    fn from_str(text: &str) -> Result<Self, Self::Err> {
-        if text.is_empty() {
-            return Ok(Self(Vec::new()));
-        }
-        let mut names: Vec<String> = text.split(',').map(|name| name.trim().to_owned()).collect();
-        names.sort();
-        names.dedup();
-        let is_name = |name: &String| {
-            !name.is_empty() && name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'))
-        };
-        if names != ["*"] && !names.iter().all(is_name) {
-            return Err(KubernetesScopeError::Illegal);
-        }
-        if cfg!(feature = "kubernetes") { Ok(Self(names)) } else { Err(KubernetesScopeError::NotBuilt) }
-    }
-}
 
 /// The bridges that this node runs.
 pub struct Bridges {
@@ -87,25 +65,51 @@ impl Bridges {
         all.values().filter(|origin| origin.settings.is_some()).cloned().collect()
     }
 
-    /// One of them.
+    /// The origin with this name. None if it is unknown or has ended.
     pub fn origin(&self, name: &str) -> Option<Origin> {
         self.connections.runtime().reader().origins().get(name).filter(|origin| origin.settings.is_some()).cloned()
     }
 
-    /// An origin that is about to start.
+    /// The names of all sites that are linked, or have been.
+    pub fn site_names(&self) -> Vec<CompactString> {
+        self.connections.runtime().reader().origins().keys().filter(|name| Origin::is_site(name)).cloned().collect()
+    }
+
+    /// Builds the record of a new origin, for the caller to propose. Fails if this node is no member of the Raft group.
     pub fn new_origin(&self, name: &str, settings: OriginSettings) -> Result<Origin, GroupError> {
-        let status = self.group.status();
-        let mark =
-            format_compact!("roster-{:08x}", status.member.ok_or(GroupError::Unavailable(status.why))?.group as u32);
+        let mark = self.mark()?;
         Ok(Origin { name: name.into(), settings: Some(settings), mark, stale_since: None, configs_switched: false })
     }
 
-    /// Whether this node has instances of an origin.
+    /// The origin label of this cluster, derived from the id of its Raft group. Exports and requests carry the label,
+    /// so that the cluster recognizes them when they come back.
+    fn mark(&self) -> Result<CompactString, GroupError> {
+        let status = self.group.status();
+        Ok(format_compact!("roster-{:08x}", status.member.ok_or(GroupError::Unavailable(status.why))?.group as u32))
+    }
+
+    /// Returns a refusal if a bridge of this cluster has sent the HTTP or gRPC request, and None otherwise. That
+    /// happens when the DNS name or the load balancer of an origin is pointed at this cluster, which would then copy
+    /// itself.
+    pub fn refuse_own_request<B: Default>(&self, headers: &HeaderMap) -> Option<Response<B>> {
+        let after_name = headers.get(USER_AGENT)?.as_bytes().strip_prefix(remote::AGENT.as_bytes())?;
+        let sent = str::from_utf8(after_name).ok()?.split_whitespace().next()?;
+        // An origin from a backup has the mark of the former cluster.
+        let is_own = self.origins().into_iter().map(|origin| origin.mark).chain(self.mark()).any(|mark| mark == sent);
+        is_own.then(|| {
+            let mut response = tonic::Status::failed_precondition(remote::LOOP).into_http();
+            *response.status_mut() = StatusCode::LOOP_DETECTED;
+            response
+        })
+    }
+
+    /// Whether the registry has instances that were imported from this origin. False while the node is still loading.
     pub fn has_imports(&self, name: &str) -> bool {
         self.connections.runtime().reader().complete().is_ok_and(|views| views.has_imports(name))
     }
 
-    /// The state of each bridge of this node.
+    /// The reports of the bridge tasks that run on this node, except those whose origin has ended or that are about to
+    /// restart with new settings.
     pub fn reports(&self) -> Vec<BridgeReport> {
         let running = self.running.lock().clone();
         running
@@ -115,7 +119,8 @@ impl Bridges {
             .collect()
     }
 
-    /// Runs the bridges that are this node's turn. Never completes.
+    /// Starts and stops bridge tasks as origins and members change, so that this node runs exactly the tasks that it is
+    /// responsible for. Restarts a task that has ended or has outdated settings. Never completes.
     pub fn run(self: Arc<Self>, kubernetes: Option<KubernetesScope>) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             self.group.recovered().await;
@@ -141,8 +146,11 @@ impl Bridges {
         })
     }
 
+    /// The tasks that this node should run now. The nodes are ranked for each origin: the first imports, and the first
+    /// [`EXPORTERS`] export. An origin that has ended keeps its import task until its instances are removed.
     fn wanted(&self) -> BTreeMap<(CompactString, Direction), Origin> {
-        let (runtime, mut wanted) = (self.connections.runtime(), BTreeMap::new());
+        let runtime = self.connections.runtime();
+        let mut wanted = BTreeMap::new();
         for (name, origin) in runtime.reader().origins().iter() {
             let Some(rank) = runtime.cluster().rank_for(name) else { break };
             if rank == 0 && (origin.settings.is_some() || self.has_imports(name)) {
@@ -155,7 +163,8 @@ impl Bridges {
         wanted
     }
 
-    /// Kubernetes is in the settings. It becomes an origin when all members understand those.
+    /// If the settings enable Kubernetes (`is_set`), proposes it as an origin whenever it is none, and never completes.
+    /// The proposal is repeated because it is refused until the cluster version supports origins.
     async fn announce_kubernetes(&self, is_set: bool) {
         if !is_set {
             return;
@@ -167,11 +176,12 @@ impl Bridges {
             {
                 tracing::debug!(%error, "the bridge to Kubernetes does not start yet; trying again");
             }
-            sleep(task::BEAT).await;
+            sleep(task::CHECK_INTERVAL).await;
         }
     }
 }
 
+/// Runs the bridge that matches the task's origin and direction. An import also publishes whether its data is stale.
 async fn run_task(task: Arc<BridgeTask>, kubernetes: Option<KubernetesScope>) {
     let work = async {
         match (&task.origin.settings, kubernetes) {

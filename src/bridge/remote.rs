@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use roster_cluster::raft::GroupError;
 use roster_model::Remote;
 use roster_net::{http::client_builder, tls};
+use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::Value;
 use thiserror::Error;
 use tokio::time::{Instant, sleep_until, timeout};
@@ -27,6 +28,9 @@ pub(super) const RESPONSE_BYTES: usize = 128 << 20;
 const NEW_TOKEN: Duration = Duration::from_secs(10);
 /// Begins the name under which bridges appear in other servers.
 pub(super) const AGENT: &str = "Roster-Bridge";
+/// Why a node refuses the requests of its own cluster.
+pub(super) const LOOP: &str =
+    "this address leads to this cluster itself; name the servers of the origin by their own addresses";
 
 /// Why a bridge cannot do something. No text has a password or a token.
 #[derive(Debug, Error)]
@@ -40,6 +44,12 @@ pub enum BridgeError {
     /// The server at this URL refuses the user or the password.
     #[error("{0} refuses the login; check the user and the password in ROSTER_SOURCE_LOGIN")]
     Login(String),
+    /// The server at this URL answers the login with 500. Nacos does so just after its start, and 3.0.3 also for a
+    /// wrong password.
+    #[error(
+        "{0} refuses the login with 500; unless it is starting, check the user and the password in ROSTER_SOURCE_LOGIN"
+    )]
+    LoginFailure(String),
     /// The user lacks the permission for this request.
     #[error("no permission for {0}; set ROSTER_SOURCE_LOGIN to `user:password` of a user that has it")]
     Denied(String),
@@ -72,9 +82,11 @@ impl RequestPacer {
         Self { interval: Duration::from_secs(1) / per_second.max(1), next: Mutex::new(Instant::now()) }
     }
 
-    /// Waits for the turn of so many requests. Those of 50 ms may go at once.
+    /// Waits until the rate limit allows `count` more requests. Callers may be up to 50 ms early, which allows short
+    /// bursts.
     pub(super) async fn wait(&self, count: u32) {
-        let (now, burst) = (Instant::now(), Duration::from_millis(50));
+        let now = Instant::now();
+        let burst = Duration::from_millis(50);
         let turn = {
             let mut next = self.next.lock();
             let turn = now.max(*next);
@@ -116,9 +128,19 @@ impl ServerUrl {
         Ok(Self { is_tls: scheme == "https", host: host.to_owned(), port, path })
     }
 
+    /// `scheme://host:port`, without the context path.
     pub(super) fn root(&self) -> String {
         format!("http{}://{}:{}", if self.is_tls { "s" } else { "" }, self.host, self.port)
     }
+}
+
+/// The response to a login.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct TokenGrant {
+    access_token: String,
+    /// In seconds.
+    token_ttl: Option<u64>,
 }
 
 /// The result of a login.
@@ -134,11 +156,14 @@ pub(super) struct RemoteServer {
     pub(super) pacer: RequestPacer,
     tls: ClientConfig,
     http: reqwest::Client,
+    /// The `User-Agent` of all requests, with the mark of this cluster.
+    agent: String,
     login: Option<(String, String)>,
     login_path: &'static str,
     token: Mutex<Option<RemoteToken>>,
 }
 
+/// A connector for gRPC: plain TCP for `http` URLs, and TLS that negotiates HTTP/2 for `https`.
 fn grpc_connector(mut tls: ClientConfig) -> HttpsConnector<HttpConnector> {
     let mut tcp = HttpConnector::new();
     tcp.enforce_http(false);
@@ -149,8 +174,15 @@ fn grpc_connector(mut tls: ClientConfig) -> HttpsConnector<HttpConnector> {
 }
 
 impl RemoteServer {
-    /// Sends nothing yet.
-    pub(super) fn new(remote: &Remote, url: &str, login_path: &'static str, rate: u32) -> Result<Self, BridgeError> {
+    /// Prepares a client for `url` without connecting. `mark` is the origin label of this cluster, and `rate` the limit
+    /// in requests per second.
+    pub(super) fn new(
+        mark: &str,
+        remote: &Remote,
+        url: &str,
+        login_path: &'static str,
+        rate: u32,
+    ) -> Result<Self, BridgeError> {
         static SYSTEM: std::sync::OnceLock<tls::RootCertStore> = std::sync::OnceLock::new();
         let invalid = |error: &dyn std::error::Error| BridgeError::Invalid(error.to_string());
         let roots = match &remote.ca {
@@ -158,14 +190,17 @@ impl RemoteServer {
             None => SYSTEM.get_or_init(|| tls::system_roots().unwrap_or_else(tls::RootCertStore::empty)).clone(),
         };
         let tls = tls::client(roots, None).map_err(|error| invalid(&error))?;
+        let agent = format!("{AGENT} {mark}");
         let http = client_builder(tls.clone())
-            .user_agent(AGENT)
+            .user_agent(&agent)
             .connect_timeout(CONNECT_TIMEOUT)
             .pool_idle_timeout(TIMEOUT)
             .build()
             .map_err(|error| invalid(&error))?;
-        let (url, pacer, login) = (ServerUrl::parse(url)?, RequestPacer::new(rate), remote.login.clone());
-        Ok(Self { url, pacer, tls, http, login, login_path, token: Mutex::default() })
+        let url = ServerUrl::parse(url)?;
+        let pacer = RequestPacer::new(rate);
+        let login = remote.login.clone();
+        Ok(Self { url, pacer, tls, http, agent, login, login_path, token: Mutex::default() })
     }
 
     /// One HTTP/2 connection. It never reconnects, so an answer over it proves that the server has not restarted.
@@ -176,12 +211,18 @@ impl RemoteServer {
                 Some(grpc_connector(self.tls.clone()).oneshot(uri.clone()).await.map_err(anyhow::Error::from_boxed)?);
             let once =
                 service_fn(move |_| ready(stream.take().ok_or_else(|| io::Error::other("the connection has ended"))));
-            Ok(Endpoint::from_static("http://connected").origin(uri).connect_with_connector(once).await?)
+            Ok(Endpoint::from_static("http://connected")
+                .origin(uri)
+                .user_agent(&self.agent)?
+                .connect_with_connector(once)
+                .await?)
         };
-        reaching(&format!("gRPC at {}", url.root()), TIMEOUT, connect).await
+        with_timeout(&format!("gRPC at {}", url.root()), TIMEOUT, connect).await
     }
 
-    /// Sends a request as it is. The parameters of a POST are in a form.
+    /// Sends one rate-limited HTTP request without logging in, and returns status and body, also for an error status.
+    /// `params` go into a form for POST, and into the query otherwise. Fails if the address leads to this cluster
+    /// itself.
     pub(super) async fn exchange(
         &self,
         method: Method,
@@ -189,7 +230,8 @@ impl RemoteServer {
         params: &[(&str, &str)],
         token: Option<&str>,
     ) -> Result<(StatusCode, Bytes), BridgeError> {
-        let (root, context) = (self.url.root(), self.url.path.as_deref().unwrap_or_default());
+        let root = self.url.root();
+        let context = self.url.path.as_deref().unwrap_or_default();
         let request = self.http.request(method.clone(), format!("{root}{context}{path}"));
         let mut request = if method == Method::POST { request.form(params) } else { request.query(params) };
         if let Some(token) = token {
@@ -202,35 +244,45 @@ impl RemoteServer {
             let body = Limited::new(reqwest::Body::from(response), RESPONSE_BYTES).collect().await;
             Ok((status, body.map_err(anyhow::Error::from_boxed)?.to_bytes()))
         };
-        reaching(&root, TIMEOUT, exchange).await
+        match with_timeout(&root, TIMEOUT, exchange).await? {
+            (StatusCode::LOOP_DETECTED, _) => Err(BridgeError::Invalid(format!("{root}: {LOOP}"))),
+            response => Ok(response),
+        }
     }
 
-    /// A token, if there is a login. One caller renews it, while the others use the old one.
+    /// Returns an access token, and logs in if there is none or half of its lifetime is over. None if no credentials
+    /// are configured. While one caller renews the token, the others use the old token.
     pub(super) async fn token(&self) -> Result<Option<String>, BridgeError> {
-        let (Some((user, password)), now) = (&self.login, Instant::now()) else { return Ok(None) };
+        let Some((user, password)) = &self.login else { return Ok(None) };
+        let now = Instant::now();
         if let Some(token) = &mut *self.token.lock() {
             if now < token.renew_at {
                 return Ok(Some(token.text.clone()));
             }
-            (token.since, token.renew_at) = (now, now + NEW_TOKEN);
+            token.since = now;
+            token.renew_at = now + NEW_TOKEN;
         }
         let (status, body) =
             self.exchange(Method::POST, self.login_path, &[("username", user), ("password", password)], None).await?;
         if matches!(status.as_u16(), 429 | 502..) {
             return Err(BridgeError::Unreachable(format!("{} answers the login with {status}", self.url.root())));
         }
-        let answer: Value = serde_json::from_slice(&body).unwrap_or_default();
-        let text = answer["accessToken"].as_str().ok_or_else(|| BridgeError::Login(self.url.root()))?.to_owned();
-        let renew_at = now + Duration::from_secs(answer["tokenTtl"].as_u64().unwrap_or(600).clamp(2, 86_400)) / 2;
+        let refused = if status.is_server_error() { BridgeError::LoginFailure } else { BridgeError::Login };
+        let TokenGrant { access_token: text, token_ttl } =
+            serde_json::from_slice(&body).map_err(|_| refused(self.url.root()))?;
+        let renew_at = now + Duration::from_secs(token_ttl.unwrap_or(600).clamp(2, 86_400)) / 2;
         *self.token.lock() = Some(RemoteToken { text: text.clone(), since: now, renew_at });
         Ok(Some(text))
     }
 
-    /// The error for a refusal. After one for lack of permission, the next request logs in again.
+    /// Builds the error for a refused request, with the token removed from the message. After 401 or 403 the token is
+    /// renewed early, because the server may no longer accept it.
     pub(super) fn refusal(&self, request: &str, code: i64, message: &str) -> BridgeError {
         let mut token = self.token.lock();
         if matches!(code, 401 | 403) {
-            token.iter_mut().for_each(|token| token.renew_at = token.renew_at.min(token.since + NEW_TOKEN));
+            if let Some(token) = token.as_mut() {
+                token.renew_at = token.renew_at.min(token.since + NEW_TOKEN);
+            }
             return BridgeError::Denied(format!("{request} at {}", self.url.root()));
         }
         // Proxies may repeat the headers of the request. Only the login has the password.
@@ -254,13 +306,15 @@ impl RemoteServer {
         }
     }
 
-    pub(super) async fn get(&self, path: &str, params: &[(&str, &str)]) -> Result<Value, BridgeError> {
-        self.call(Method::GET, path, params).await
+    /// Sends an authenticated GET request, and parses the data of the response.
+    pub(super) async fn get<T: DeserializeOwned>(&self, path: &str, params: &[(&str, &str)]) -> Result<T, BridgeError> {
+        parse(path, self.call(Method::GET, path, params).await?)
     }
 }
 
-/// Gives an exchange with a server its timeout, and its error the name of the server.
-pub(super) async fn reaching<T>(
+/// Awaits an exchange for at most `within`. A timeout or an error becomes [`BridgeError::Unreachable`], which names
+/// `server`.
+pub(super) async fn with_timeout<T>(
     server: &str,
     within: Duration,
     exchange: impl Future<Output = anyhow::Result<T>>,
@@ -268,6 +322,11 @@ pub(super) async fn reaching<T>(
     let answer = timeout(within, exchange).await;
     let answer = answer.map_err(|_| BridgeError::Unreachable(format!("{server} does not answer within {within:?}")))?;
     answer.map_err(|error| BridgeError::Unreachable(format!("cannot reach {server}: {error:#}")))
+}
+
+/// Reads the data of the response from `path`.
+pub(super) fn parse<T: DeserializeOwned>(path: &str, data: Value) -> Result<T, BridgeError> {
+    serde_json::from_value(data).map_err(|error| BridgeError::Malformed(format!("{path}: {:.200}", error.to_string())))
 }
 
 #[cfg(test)]

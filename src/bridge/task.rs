@@ -1,6 +1,14 @@
 //! One direction of a bridge on this node: its importer, its retries, and its report for operators.
 
-use std::{collections::BTreeMap, fmt::Display, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    fmt::Display,
+    sync::{
+        Arc,
+        atomic::{AtomicU32, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
 use compact_str::CompactString;
 use metrics::{Counter, Gauge, counter, gauge};
@@ -18,14 +26,20 @@ use tokio::{
     time::sleep,
 };
 
-use crate::{Bridges, remote::BridgeError};
+use crate::{
+    Bridges,
+    blocker::{Blocker, BlockerKind, Difference},
+    remote::BridgeError,
+};
 
-/// Pause between two checks that an origin answers.
-pub(super) const BEAT: Duration = Duration::from_secs(1);
-/// Data is stale after so much silence. A site says something every 10 s.
+/// Pause between two checks that an origin answers. Most other pauses of the bridges are derived from it.
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Imported data is stale when the origin has been silent for this long. A site sends a message every 10 s.
 pub(super) const STALE_MILLIS: Millis = 15_000;
 /// The most differences that a report names.
 pub const NAMED: usize = 100;
+/// After this many logins in a row that get the status 500, the password counts as wrong and retries slow down.
+const QUICK_LOGINS: u32 = 60;
 /// Steps of one confirmation. Each compares about 1,000 instances.
 const CONFIRM_STEPS: usize = 256;
 
@@ -59,7 +73,7 @@ pub struct BridgeReport {
     pub error: Option<String>,
     /// Services and configs that are read, and all that are known.
     pub progress: (usize, usize),
-    /// Those of them whose copy fails again and again.
+    /// The number of services and configs whose copy fails repeatedly.
     pub failing: usize,
     /// The number of imported services.
     pub services: usize,
@@ -69,17 +83,20 @@ pub struct BridgeReport {
     pub held: usize,
     /// The number of Roster's instances that are registered in the origin.
     pub exported: usize,
-    /// The first [`NAMED`] of them.
+    /// The first [`NAMED`] differences between the origin and Roster, as sentences.
     pub differences: Vec<String>,
     /// The number of all differences, including those that are not named.
     pub difference_count: usize,
-    /// The id that Nacos gave its connection.
-    pub connection: Option<String>,
+    /// The differences by which a step would lose something.
+    pub blockers: Vec<Blocker>,
+    /// Set while Nacos keeps the instances of a connection whose node has ended: when it should drop them, in
+    /// milliseconds since 1970.
+    pub frozen_until: Option<Millis>,
 }
 
 /// One direction of a bridge.
 pub struct BridgeTask {
-    /// As it was when the task began.
+    /// The origin as it was when the task began. [`Self::latest`] reads its current state.
     pub(super) origin: Origin,
     pub(super) direction: Direction,
     pub(super) connections: Arc<Connections>,
@@ -87,14 +104,16 @@ pub struct BridgeTask {
     pub(super) importer: Mutex<Importer>,
     pub(super) status: Mutex<BridgeReport>,
     /// When the origin was heard, or the task began, and how old the data was then.
-    heard: Mutex<(Tick, Millis)>,
-    /// By what they are about.
-    differences: Mutex<BTreeMap<String, Vec<String>>>,
+    last_contact: Mutex<(Tick, Millis)>,
+    /// The current differences by subject, such as the name of a service.
+    differences: Mutex<BTreeMap<String, Vec<Difference>>>,
+    /// Logins that got a 500 since the origin was last heard.
+    login_failures: AtomicU32,
     pub(super) imports: Counter,
     pub(super) exports: Counter,
 }
 
-/// Is set to 0 when this node stops following.
+/// A gauge that is set to 0 on drop, so that a node which no longer follows an origin reports no old value.
 struct OriginGauge(Gauge);
 
 impl Drop for OriginGauge {
@@ -106,12 +125,14 @@ impl Drop for OriginGauge {
 impl BridgeTask {
     /// Creates the state of a bridge that has not contacted its origin yet.
     pub fn new(bridges: &Bridges, origin: Origin, direction: Direction) -> Self {
-        let (hold, linger, budget) = match &origin.settings {
-            Some(OriginSettings::Nacos(migration)) => (migration.hold, 0, limits::IMPORTS),
-            Some(OriginSettings::Site(link)) => (link.hold, 0, link.budget),
+        let rules = match &origin.settings {
+            Some(OriginSettings::Nacos(migration)) => {
+                ImportRules { hold: migration.hold, linger: 0, budget: limits::IMPORTS }
+            }
+            Some(OriginSettings::Site(link)) => ImportRules { hold: link.hold, linger: 0, budget: link.budget },
             // After a change of ports, pods are in no slice for a moment. A deleted slice is back after 1.1 s.
-            Some(OriginSettings::Kubernetes) => (3_000, 3_000, limits::IMPORTS),
-            None => (0, 0, 0),
+            Some(OriginSettings::Kubernetes) => ImportRules { hold: 3_000, linger: 3_000, budget: limits::IMPORTS },
+            None => ImportRules { hold: 0, linger: 0, budget: 0 },
         };
         let now = bridges.connections.runtime().clock().now();
         let [imports, exports] = ["import", "export"].map(
@@ -120,15 +141,11 @@ impl BridgeTask {
         Self {
             connections: bridges.connections.clone(),
             group: bridges.group.clone(),
-            importer: Mutex::new(Importer::new(
-                now.tick,
-                &origin.name,
-                &origin.mark,
-                ImportRules { hold, linger, budget },
-            )),
+            importer: Mutex::new(Importer::new(now.tick, &origin.name, &origin.mark, rules)),
             status: Mutex::new(BridgeReport { origin: origin.name.clone(), direction, ..BridgeReport::default() }),
-            heard: Mutex::new((now.tick, origin.stale_since.map_or(0, |since| now.wall.saturating_sub(since)))),
+            last_contact: Mutex::new((now.tick, origin.stale_since.map_or(0, |since| now.wall.saturating_sub(since)))),
             differences: Mutex::default(),
+            login_failures: AtomicU32::new(0),
             origin,
             direction,
             imports,
@@ -153,17 +170,20 @@ impl BridgeTask {
         self.runtime().reader().origins().get(&self.origin.name).filter(|origin| origin.settings.is_some()).map(read)
     }
 
-    /// Whether it has the newest settings. An export follows them by itself, because its end would take instances out of Nacos.
+    /// Whether the task may keep running: false for an import whose origin has other settings by now. An export is
+    /// never restarted for that, because its instances would vanish from Nacos. It picks up new settings by itself.
     pub(super) fn is_current(&self) -> bool {
         let is_same = self.latest(|origin| origin.settings == self.origin.settings);
         self.direction == Direction::Export || is_same.unwrap_or(self.origin.settings.is_none())
     }
 
+    /// Commits an operation on an origin through Raft.
     pub(super) async fn propose(&self, operation: OriginOperation) -> Result<(), GroupError> {
         self.group.propose(Proposal::Origin(operation)).await.map(drop)
     }
 
-    /// The origin is read from the beginning.
+    /// Prepares for a full copy of the origin: resets the importer, forgets all differences, and reports the copy as
+    /// incomplete.
     pub(super) fn reset(&self) {
         self.importer.lock().reset(self.now());
         self.differences.lock().clear();
@@ -176,9 +196,11 @@ impl BridgeTask {
         self.write().await;
     }
 
-    /// The origin has just answered, and all that it has said is imported.
+    /// Call when the origin has just answered and its full list is imported. Marks the copy as complete, and lets the
+    /// importer compare the registry with the list and repair it, which removes instances that the origin no longer
+    /// has.
     pub(super) async fn confirm(&self) {
-        self.hear();
+        self.record_contact();
         self.status.lock().is_complete = true;
         // One time for all steps: the answer says nothing about a later moment.
         let now = self.now();
@@ -191,6 +213,7 @@ impl BridgeTask {
         self.write().await;
     }
 
+    /// Passes the importer's pending writes to the engine. A refused write is noted for the operator.
     async fn write(&self) {
         loop {
             let Some(write) = self.importer.lock().next_write(self.views()) else { return };
@@ -202,29 +225,42 @@ impl BridgeTask {
         }
     }
 
-    /// The origin answers.
-    pub(super) fn hear(&self) {
-        *self.heard.lock() = (self.now(), 0);
+    /// Records that the origin has just answered: the age of the data starts again at 0, and the error is cleared.
+    pub(super) fn record_contact(&self) {
+        *self.last_contact.lock() = (self.now(), 0);
+        self.login_failures.store(0, Relaxed);
         if self.status.lock().error.take().is_some() {
             tracing::info!(origin = %self.origin.name, "an origin answers again");
         }
     }
 
-    /// The origin cannot be followed.
+    /// Stores why the origin cannot be followed, for the report. Only the first error of an outage is logged.
     pub(super) fn fail(&self, error: &dyn Display) {
         if self.status.lock().error.replace(error.to_string()).is_none() {
             tracing::warn!(origin = %self.origin.name, direction = ?self.direction, %error, "cannot follow an origin; its last list stays");
         }
     }
 
-    /// Waits before the next connection. A wrong password is tried rarely, because servers lock out who guesses.
+    /// Records the error, and waits before the next connection. The wait is long after a wrong password, because
+    /// servers lock out clients that seem to guess.
     pub(super) async fn back_off(&self, error: BridgeError) {
         self.fail(&error);
-        sleep(if matches!(error, BridgeError::Login(_)) { 10 * BEAT } else { BEAT / 2 }).await;
+        let is_wrong_password = match error {
+            BridgeError::Login(_) => true,
+            // The password has worked when the operator gave it. So the server is probably starting.
+            BridgeError::LoginFailure(_) => self.login_failures.fetch_add(1, Relaxed) >= QUICK_LOGINS,
+            _ => false,
+        };
+        sleep(if is_wrong_password { 10 * CHECK_INTERVAL } else { CHECK_INTERVAL / 2 }).await;
     }
 
-    /// Replaces what differs about something.
-    pub(super) fn note(&self, subject: impl Display, differences: Vec<String>) {
+    /// Like [`Self::record`], for differences that only inform the operator, and are no blockers.
+    pub(super) fn note(&self, subject: impl Display, notes: Vec<String>) {
+        self.record(subject, notes.into_iter().map(Difference::note).collect());
+    }
+
+    /// Replaces the reported differences of one subject, such as a service. An empty list clears them.
+    pub(super) fn record(&self, subject: impl Display, differences: Vec<Difference>) {
         let mut all = self.differences.lock();
         if !differences.is_empty() {
             all.insert(subject.to_string(), differences);
@@ -233,34 +269,72 @@ impl BridgeTask {
         }
     }
 
+    /// The time since the origin last answered. It includes the age that stale data had when this task took over.
     fn age(&self) -> Millis {
-        let (at, age) = *self.heard.lock();
+        let (at, age) = *self.last_contact.lock();
         age + self.now().since(at)
     }
 
+    /// Whether the imported data may be outdated: the bridge has an error, or `age` exceeds [`STALE_MILLIS`].
     fn is_stale(&self, age: Millis) -> bool {
         self.status.lock().error.is_some() || age > STALE_MILLIS
     }
 
-    /// The first differences, and the number of all.
-    pub(super) fn differences(&self, most: usize) -> (Vec<String>, usize) {
+    /// Up to `limit` of the recorded differences between the origin and Roster, each as `subject: text`, and their
+    /// total number.
+    pub(super) fn differences(&self, limit: usize) -> (Vec<String>, usize) {
         let all = self.differences.lock();
-        let each = all.iter().flat_map(|(subject, all)| all.iter().map(move |one| format!("{subject}: {one}")));
-        (each.take(most).collect(), all.values().map(Vec::len).sum())
+        let each = all.iter().flat_map(|(subject, all)| all.iter().map(move |one| format!("{subject}: {}", one.text)));
+        (each.take(limit).collect(), all.values().map(Vec::len).sum())
     }
 
+    /// Groups the differences that block a step of a migration or link, such as its end, into one blocker per kind.
+    fn blockers(&self) -> Vec<Blocker> {
+        let mut by_kind = BTreeMap::<BlockerKind, Vec<_>>::new();
+        let all = self.differences.lock();
+        for (subject, differences) in all.iter() {
+            for Difference { blocker, text } in differences {
+                if let Some(kind) = blocker {
+                    by_kind.entry(*kind).or_default().push((subject, text));
+                }
+            }
+        }
+        by_kind
+            .into_iter()
+            .filter_map(|(kind, cases)| {
+                Blocker::new(kind, cases.len(), cases.iter().map(|(subject, text)| format!("{subject}: {text}")))
+            })
+            .collect()
+    }
+
+    /// The current state of the task, for operators. Also updates the note about an exhausted import budget.
     pub(super) fn report(&self) -> BridgeReport {
-        let (counts, age) = (self.importer.lock().counts(), self.age());
+        let counts = self.importer.lock().counts();
+        let age = self.age();
         let over = (counts.refused > 0)
             .then(|| "is used up, so instances are missing; select fewer services, or raise it".to_owned());
         self.note("budget", over.into_iter().collect());
-        let ((differences, difference_count), status) = (self.differences(NAMED), self.status.lock().clone());
-        let (services, imported, held) = (counts.services, counts.instances, counts.held);
+        let (differences, difference_count) = self.differences(NAMED);
+        let status = self.status.lock().clone();
+        let services = counts.services;
+        let imported = counts.instances;
+        let held = counts.held;
         let is_stale = self.is_stale(age);
-        BridgeReport { age, is_stale, services, imported, held, differences, difference_count, ..status }
+        BridgeReport {
+            age,
+            is_stale,
+            services,
+            imported,
+            held,
+            differences,
+            difference_count,
+            blockers: self.blockers(),
+            ..status
+        }
     }
 
-    /// Keeps the metrics up to date, and tells all nodes when the data is stale. Never completes.
+    /// Updates the origin's gauges for age and staleness every second. Tells all nodes through Raft when the origin has
+    /// been silent for [`STALE_MILLIS`], and when it answers again. Never completes.
     pub(super) async fn publish_staleness(&self) {
         let name = &self.origin.name;
         let [stale, age] =
@@ -275,7 +349,7 @@ impl BridgeTask {
             {
                 tracing::debug!(%error, "the other nodes do not know yet whether an origin is stale; trying again");
             }
-            sleep(BEAT).await;
+            sleep(CHECK_INTERVAL).await;
         }
     }
 }

@@ -1,4 +1,5 @@
-//! A client that registers an instance over HTTP and sends heartbeats for it. If a node does not answer, it uses the next one.
+//! A client that registers an instance over HTTP and sends heartbeats for it. If a node does not answer, it uses the
+//! next one.
 
 use std::{sync::Arc, time::Duration};
 
@@ -16,7 +17,7 @@ use super::{
 /// The interval of the Java client 1.x.
 const PERIOD: Duration = Duration::from_secs(5);
 /// Pause before the next node is tried.
-const AGAIN: Duration = Duration::from_millis(200);
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// The code in the answer to a beat if the server does not know the instance.
 const UNKNOWN: &[u8] = b"20404";
 
@@ -34,7 +35,8 @@ impl BeatingInstance {
         Self { place: beat_address(number, service), version: 1, nodes, next: number, http }
     }
 
-    /// Registers the instance and sends beats until `end`.
+    /// Registers the instance, notes that all lists must contain it, and sends heartbeats until `end`. Registers again
+    /// whenever a node does not know the instance.
     pub(crate) async fn beat(mut self, shared: Arc<SharedChecks>, end: CancellationToken) {
         self.version = shared.journal.millis();
         self.until_answered(&end, Method::POST, "/nacos/v1/ns/instance").await;
@@ -48,8 +50,8 @@ impl BeatingInstance {
         }
     }
 
-    /// Sends the request to one node after the other until one answers with status 200. Returns the body, or nothing after
-    /// `end`.
+    /// Sends the request to one node after the other until one answers with status 200. Returns the body, or nothing
+    /// after `end`.
     async fn until_answered(&mut self, end: &CancellationToken, method: Method, path: &str) -> Bytes {
         let target = format!("{path}?{}", query(&self.place, self.version));
         while !end.is_cancelled() {
@@ -58,12 +60,13 @@ impl BeatingInstance {
                 Ok((200, body)) => return body,
                 _ => self.next += 1,
             }
-            sleep(AGAIN).await;
+            sleep(RETRY_PAUSE).await;
         }
         Bytes::new()
     }
 }
 
+/// The query string that identifies an instance, with `version` in its metadata.
 fn query((service, ip, port): &ServiceAndAddress, version: u64) -> String {
     let mut query = form_urlencoded::Serializer::new(String::new());
     query.extend_pairs([("serviceName", service.as_str()), ("ip", ip), ("port", &port.to_string())]);

@@ -14,6 +14,7 @@ fn main() {
     }
 }
 
+/// Compiles `shim/source.rs` for the target into the shared library at `library`. The error has the output of rustc.
 fn compile_shim(library: &Path) -> Result<(), Box<dyn Error>> {
     let mut rustc = Command::new(env::var("RUSTC")?);
     rustc.args(["shim/source.rs", "--crate-type", "cdylib", "--edition", "2024", "--cap-lints", "allow"]);

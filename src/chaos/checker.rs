@@ -25,10 +25,10 @@ use super::{
 use crate::client::{ListedInstance, ListedService};
 
 /// Longest wait until all nodes agree: the lease of lost connections, and half as much again.
-const BOUND: Duration = Duration::from_secs(60);
+const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The log targets of Raft. The last one is that of earlier releases, which `--previous` runs.
 const RAFT_TARGETS: [&str; 3] = ["openraft", "roster_cluster::raft", "roster::cluster::raft"];
-const LOOK: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Whether a promise was kept.
 #[derive(Serialize)]
@@ -39,34 +39,40 @@ pub(crate) struct PromiseResult {
     pub says: Vec<String>,
 }
 
-/// Compares all lists with the expected state until they agree. Returns how long that took.
+/// Waits until all nodes and subscribers have the expected lists, and all nodes have the same Raft state. Returns how
+/// long that took. After a timeout it records the differences as violations, and returns None.
 pub(crate) async fn converge(
     nodes: &ChaosCluster,
     watches: &[Arc<CheckedSubscriber>],
-    truth: &ExpectedLists,
+    expected: &ExpectedLists,
     journal: &RunJournal,
 ) -> Option<Duration> {
     let began = Instant::now();
     loop {
-        let (lists, pushes) = (lists(nodes, truth).await, pushes(watches, truth));
+        let lists = lists(nodes, expected).await;
+        let pushes = pushes(watches, expected);
         let state = one_state(nodes).await;
         if lists.is_empty() && pushes.is_empty() && state.is_none() {
             return Some(began.elapsed());
         }
-        if began.elapsed() > BOUND {
-            lists.into_iter().chain(state).for_each(|what| journal.violated(Promise::OneView, what));
-            pushes.into_iter().for_each(|what| journal.violated(Promise::FinalPush, what));
+        if began.elapsed() > CONVERGENCE_TIMEOUT {
+            for what in lists.into_iter().chain(state) {
+                journal.violated(Promise::OneView, what);
+            }
+            for what in pushes {
+                journal.violated(Promise::FinalPush, what);
+            }
             return None;
         }
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Returns the differences between the lists of the nodes and the expected state.
-async fn lists(nodes: &ChaosCluster, truth: &ExpectedLists) -> Vec<String> {
+async fn lists(nodes: &ChaosCluster, expected: &ExpectedLists) -> Vec<String> {
     let mut other = Vec::new();
     for node in &nodes.all {
-        for (service, hosts) in truth {
+        for (service, hosts) in expected {
             let target = format!("/nacos/v1/ns/instance/list?serviceName={service}");
             let shown = nodes.http.get(&node.main, &target).await;
             let shown = shown.and_then(|value| serde_json::from_value::<ListedService>(value).ok());
@@ -84,8 +90,8 @@ async fn lists(nodes: &ChaosCluster, truth: &ExpectedLists) -> Vec<String> {
 }
 
 /// Returns the differences between the lists of the subscribers and the expected state.
-fn pushes(watches: &[Arc<CheckedSubscriber>], truth: &ExpectedLists) -> Vec<String> {
-    let each = watches.iter().flat_map(|watch| truth.iter().map(move |(service, hosts)| (watch, service, hosts)));
+fn pushes(watches: &[Arc<CheckedSubscriber>], expected: &ExpectedLists) -> Vec<String> {
+    let each = watches.iter().flat_map(|watch| expected.iter().map(move |(service, hosts)| (watch, service, hosts)));
     let other = each.filter_map(|(watch, service, hosts)| {
         let shown = watch.hosts(service).unwrap_or_default();
         (shown != *hosts).then(|| differ(&watch.describe(), service, &shown, hosts))
@@ -93,19 +99,21 @@ fn pushes(watches: &[Arc<CheckedSubscriber>], truth: &ExpectedLists) -> Vec<Stri
     other.collect()
 }
 
-fn differ(who: &str, service: &str, shown: &[ListedInstance], truth: &[ListedInstance]) -> String {
+/// Describes a wrong list of the node or subscriber `who`: its unexpected instances, and its missing instances.
+fn differ(who: &str, service: &str, shown: &[ListedInstance], expected: &[ListedInstance]) -> String {
     let only = |these: &[ListedInstance], those: &[ListedInstance]| {
         let only = these.iter().filter(|host| !those.contains(host));
         only.map(|host| format!("{}:{}@{}", host.ip, host.port, host.metadata.version)).collect::<Vec<_>>().join(" ")
     };
     format!(
         "{who} lists {service} with the wrong instances [{}] and without [{}]",
-        only(shown, truth),
-        only(truth, shown)
+        only(shown, expected),
+        only(expected, shown)
     )
 }
 
-/// Checks that all nodes have the same Raft state. Returns the difference if not.
+/// Compares the applied Raft index and the state hash of all nodes. `None` if they agree. Otherwise describes the
+/// difference, or names a node that reports no state.
 async fn one_state(nodes: &ChaosCluster) -> Option<String> {
     let mut seen = BTreeSet::new();
     for number in 0..nodes.all.len() {
@@ -119,7 +127,8 @@ async fn one_state(nodes: &ChaosCluster) -> Option<String> {
     (seen.len() > 1).then(|| format!("nodes hold different states: {seen:?}"))
 }
 
-/// Checks the histories of persistent instances and configs. Returns the number of operations.
+/// Reads the final persistent instances and configs at every node, and records a violation for each history that is not
+/// linearizable. Returns the number of checked operations.
 pub(crate) async fn histories(
     callers: Arc<PersistentWorkload>,
     nodes: &ChaosCluster,
@@ -139,7 +148,7 @@ pub(crate) async fn histories(
     Ok(asked.values().sum::<usize>() + appends)
 }
 
-/// Searches the logs of the nodes for errors and panics.
+/// Records a violation for each panic and each unexpected error in the logs of the nodes.
 pub(crate) fn logs(nodes: &ChaosCluster, journal: &RunJournal) {
     let injected = journal.read().injected;
     for node in &nodes.all {
@@ -156,7 +165,8 @@ pub(crate) fn logs(nodes: &ChaosCluster, journal: &RunJournal) {
     }
 }
 
-/// Whether a log line is an unexpected error. Errors about a broken disk are expected.
+/// Whether a log line is a panic or an error. If a fault broke the node's disk (`disk_broke`), errors of Raft are
+/// expected and do not count.
 fn is_alarming(line: &str, disk_broke: bool) -> bool {
     let said: Value = serde_json::from_str(line).unwrap_or_default();
     let from = said["target"].as_str().unwrap_or_default();
@@ -164,7 +174,7 @@ fn is_alarming(line: &str, disk_broke: bool) -> bool {
     line.contains("panicked at") || (said["level"] == "ERROR" && !expected)
 }
 
-/// Records the requested faults that did not happen.
+/// Records a violation for each requested kind of fault that never demonstrably happened.
 pub(crate) fn coverage(asked: &[FaultKind], journal: &RunJournal) {
     let injected = journal.read().injected;
     for kind in asked {

@@ -1,5 +1,5 @@
-//! Callers that append numbers to shared configs with compare-and-set. In the end each config must have all numbers whose change
-//! was acknowledged, and none whose change was refused.
+//! Callers that append numbers to shared configs with compare-and-set. In the end each config must have all numbers
+//! whose change was acknowledged, and none whose change was refused.
 
 use std::{
     collections::BTreeMap,
@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     journal::Promise,
-    persistent::{NAMES, PersistentWorkload, patiently},
+    persistent::{NAMES, PersistentWorkload, retry_read},
     random::SeededRng,
 };
 
@@ -34,17 +34,21 @@ impl Appends {
     }
 }
 
+/// The path and query of the config that callers append to during an era.
 fn target(era: usize) -> String {
     format!("/nacos/v2/cs/config?group=chaos-appends&dataId={}", era % NAMES)
 }
 
 impl PersistentWorkload {
-    /// Appends one number after the other until `quiet`. It reads at one node, which may be behind, and writes at another one.
-    pub(crate) async fn append(self: Arc<Self>, mut chance: SeededRng, quiet: CancellationToken) {
+    /// Appends unique numbers to a shared config with compare-and-set until `quiet` is cancelled, and records the
+    /// outcomes. Reads and writes go to random nodes, so the content that was read may be stale.
+    pub(crate) async fn append(self: Arc<Self>, mut rng: SeededRng, quiet: CancellationToken) {
         while !quiet.is_cancelled() {
-            let ([from, to], era) = ([(); 2].map(|()| &self.nodes[chance.below(self.nodes.len())]), self.era());
+            let [from, to] = [(); 2].map(|()| &self.nodes[rng.below(self.nodes.len())]);
+            let era = self.era();
             if let Ok(before) = self.content(from, &target(era)).await {
-                let (before, number) = (before.unwrap_or_default(), self.versions.fetch_add(1, Relaxed));
+                let before = before.unwrap_or_default();
+                let number = self.versions.fetch_add(1, Relaxed);
                 // The first change of an era replaces the numbers of the era that had this config before.
                 let head = format!("era{era}");
                 let kept = if before.split('.').next() == Some(&head) { &before } else { &head };
@@ -56,22 +60,23 @@ impl PersistentWorkload {
                 };
                 self.appends.0.lock().entry(era).or_default().extend(is_made.map(|is_made| (number, is_made)));
             }
-            sleep(chance.around(PAUSE)).await;
+            sleep(rng.around(PAUSE)).await;
         }
     }
 
-    /// Compares the configs of these eras at a node with what the callers were told.
+    /// Reads the configs of these eras at a node. Records a violation unless each acknowledged number occurs exactly
+    /// once, and no refused number occurs.
     pub(crate) async fn check_appends(&self, node: &str, eras: impl RangeBounds<usize>) -> Result<()> {
         let all: Vec<_> = self.appends.0.lock().range(eras).map(|(era, changes)| (*era, changes.clone())).collect();
         for (era, changes) in &all {
             let target = format!("{}&consistency=strong", target(*era));
-            let content = patiently(|| self.content(node, &target)).await?.unwrap_or_default();
+            let content = retry_read(|| self.content(node, &target)).await?.unwrap_or_default();
             for (number, is_made) in changes {
                 let count = content.split('.').filter(|part| part.parse() == Ok(*number)).count();
                 if count != usize::from(*is_made) {
-                    let told = if *is_made { "acknowledged" } else { "refused" };
+                    let outcome = if *is_made { "acknowledged" } else { "refused" };
                     let what =
-                        format!("compare-and-set {number} of config {era} was {told}, and is there {count} times");
+                        format!("compare-and-set {number} of config {era} was {outcome}, and is there {count} times");
                     self.journal.violated(Promise::Linearizable, what);
                 }
             }

@@ -42,7 +42,8 @@ struct ExplainedEvent {
 }
 
 impl IncidentExplanation {
-    /// The answer, and what happened to the instance around a time. Of several updates in a row only the last is told.
+    /// The lines for the report: the answer, and the events of the instance around `at` (seconds since the start). Of
+    /// several updates in a row before `at`, only the last is shown.
     pub(crate) fn lines(&self, at: f64) -> Vec<String> {
         let mut events: Vec<&ExplainedEvent> = self.events.iter().filter(|event| event.ip.is_some()).collect();
         events.sort_by(|a, b| a.at.total_cmp(&b.at));
@@ -61,7 +62,9 @@ impl IncidentExplanation {
 
 /// Adds an explanation to each incident that begins before `end`.
 pub(crate) async fn collect(nodes: Arc<ChaosCluster>, journal: Arc<RunJournal>, end: CancellationToken) {
-    let (mut asking, mut next, mut goes_on) = (JoinSet::new(), 0, true);
+    let mut asking = JoinSet::new();
+    let mut next = 0;
+    let mut goes_on = true;
     while goes_on {
         goes_on = end.run_until_cancelled(sleep(PAUSE)).await.is_some();
         while let Some(incident) = journal.incident(next) {
@@ -74,17 +77,18 @@ pub(crate) async fn collect(nodes: Arc<ChaosCluster>, journal: Arc<RunJournal>, 
     asking.join_all().await;
 }
 
-/// Asks one node after the other. Keeps the first response with the most nodes.
+/// Asks the nodes in turn to explain the instance of an incident, until a response covers all nodes or the attempts are
+/// used up. Stores the most complete response in the journal.
 async fn explain(nodes: Arc<ChaosCluster>, journal: Arc<RunJournal>, incident: usize, sighting: Sighting) {
     let (service, ip, port) = sighting.instance;
     let target = format!("/roster/v1/explain?service={service}&ip={ip}&port={port}&limit={ASKED}");
     let mut silent = nodes.all.len();
     for node in nodes.all.iter().cycle().skip(sighting.node).take(TRIES) {
         sleep(PAUSE).await;
-        let told = ask(&nodes, &journal, &node.main, &target).await;
-        if let Some(told) = told.filter(|told| told.silent_nodes.len() < silent) {
-            silent = told.silent_nodes.len();
-            journal.explained(incident, told);
+        let explanation = ask(&nodes, &journal, &node.main, &target).await;
+        if let Some(explanation) = explanation.filter(|explanation| explanation.silent_nodes.len() < silent) {
+            silent = explanation.silent_nodes.len();
+            journal.explained(incident, explanation);
         }
         if silent == 0 {
             return;
@@ -92,17 +96,18 @@ async fn explain(nodes: Arc<ChaosCluster>, journal: Arc<RunJournal>, incident: u
     }
 }
 
-/// Returns the response with the names and times that the rest of the report uses.
+/// Requests an explanation from the node at `main`, and converts addresses to `node N` and times to seconds since the
+/// start, as in the rest of the report. None if the request fails.
 async fn ask(nodes: &ChaosCluster, journal: &RunJournal, main: &str, target: &str) -> Option<IncidentExplanation> {
     let text = nodes.http.get(main, target).await?.to_string();
     let text =
         nodes.all.iter().fold(text, |text, node| text.replace(&node.advertised, &format!("node {}", node.number + 1)));
-    let mut told: IncidentExplanation = serde_json::from_str(&text).ok()?;
-    for event in &mut told.events {
+    let mut explanation: IncidentExplanation = serde_json::from_str(&text).ok()?;
+    for event in &mut explanation.events {
         event.at = journal.seconds_at(event.at);
         event.nodes.sort_unstable();
     }
-    Some(told)
+    Some(explanation)
 }
 
 #[cfg(test)]
@@ -118,8 +123,8 @@ mod tests {
             json!({"at": at, "ip": "127.0.0.1", "event": kind, "text": kind, "nodes": ["node 1"]})
         };
         let events: Vec<_> = (0..40).map(event).collect();
-        let told = json!({"answer": ["It is missing."], "events": events, "silentNodes": ["node 2"]});
-        let told: IncidentExplanation = serde_json::from_value(told).expect("a response");
+        let explanation = json!({"answer": ["It is missing."], "events": events, "silentNodes": ["node 2"]});
+        let explanation: IncidentExplanation = serde_json::from_value(explanation).expect("a response");
         let lines = [
             "It is missing.",
             "9.0 s: changed [node 1]",
@@ -129,6 +134,6 @@ mod tests {
             "22.0 s: changed [node 1]",
             "node 2 did not answer.",
         ];
-        assert_eq!(told.lines(20.5), lines);
+        assert_eq!(explanation.lines(20.5), lines);
     }
 }

@@ -1,7 +1,7 @@
 //! The faults that can be injected.
 //!
-//! Faults of one group happen one after the other. The groups run at the same time, so a node may be killed while the network
-//! is cut.
+//! Faults of one group happen one after the other. The groups run at the same time, so a node may be killed while the
+//! network is cut.
 
 use clap::ValueEnum;
 use serde::Serialize;
@@ -39,6 +39,8 @@ pub(crate) enum FaultKind {
     Pause,
     /// Pause a node for so long that the Java SDK leaves it.
     Freeze,
+    /// Let a node run for 15 ms of every 100, as under the CPU limit of a container.
+    CpuLimit,
     /// Reset all connections of a proxy between clients and nodes.
     ProxyReset,
     /// Ask all clients to move to another node.
@@ -77,6 +79,8 @@ pub(crate) enum FaultKind {
     ConnectionStorm,
     /// Subscribe with a client that does not read its pushes.
     SlowSubscriber,
+    /// Keep 19,200 registrations in flight at one node.
+    Flood,
     /// Send invalid requests and messages.
     HostileClient,
     /// Restart a node with this binary, and let it lead. Needs --previous.
@@ -111,6 +115,7 @@ impl FaultKind {
             | Self::Upgrade
             | Self::Rollback
             | Self::Freeze
+            | Self::CpuLimit
             | Self::ProxyReset
             | Self::MoveClients
             | Self::Pause
@@ -129,7 +134,7 @@ impl FaultKind {
             | Self::Loss
             | Self::BandwidthLimit
             | Self::SlowLink => FaultGroup::Network,
-            Self::ConnectionStorm | Self::SlowSubscriber | Self::HostileClient => FaultGroup::Clients,
+            Self::ConnectionStorm | Self::SlowSubscriber | Self::Flood | Self::HostileClient => FaultGroup::Clients,
         }
     }
 
@@ -158,6 +163,11 @@ impl FaultKind {
     /// Whether the fault shows that leases cover the time that the Java SDK needs to register again.
     pub(crate) fn tests_leases(self) -> bool {
         matches!(self, Self::Freeze | Self::ProxyReset | Self::MoveClients)
+    }
+
+    /// Whether the fault overloads a node.
+    pub(crate) fn overloads(self) -> bool {
+        matches!(self, Self::CpuLimit | Self::Flood)
     }
 
     /// Whether the fault needs the binary of another release.

@@ -48,13 +48,14 @@ pub(crate) struct Incident {
     violations: Vec<String>,
     /// The nodes that sent wrong lists. They count from 1.
     nodes: BTreeSet<usize>,
-    /// That of the first violation.
+    /// The wrong instance of the first violation, if it has one.
     #[serde(skip)]
     pub sighting: Option<Sighting>,
     pub explanation: Option<IncidentExplanation>,
 }
 
-/// Adds a violation to its incident, which may be a new one.
+/// Adds a violation to the latest incident of the same promise if that had one within [`GAP`] seconds. Otherwise begins
+/// a new incident.
 pub(crate) fn record(incidents: &mut Vec<Incident>, Violation { promise, at, what, sighting }: Violation) {
     let node = sighting.as_ref().map(|sighting| sighting.node + 1);
     if let Some(known) = incidents.iter_mut().rfind(|known| known.promise == promise && at - known.until < GAP) {
@@ -65,7 +66,8 @@ pub(crate) fn record(incidents: &mut Vec<Incident>, Violation { promise, at, wha
             known.violations.push(what);
         }
     } else {
-        let (violations, nodes) = (vec![what], node.into_iter().collect());
+        let violations = vec![what];
+        let nodes = node.into_iter().collect();
         incidents.push(Incident {
             promise,
             from: at,
@@ -80,7 +82,8 @@ pub(crate) fn record(incidents: &mut Vec<Incident>, Violation { promise, at, wha
 }
 
 impl Incident {
-    /// One line. Logged errors and missing faults have a line each: they are found together, but have different causes.
+    /// Describes the incident by its first violation and the number of further ones. Logged errors and missing faults
+    /// get a line each: they are found together, but have different causes.
     pub(crate) fn summary(&self) -> String {
         let shown = if matches!(self.promise, Promise::Healthy | Promise::Covered) { self.violations.len() } else { 1 };
         let first = format!("{:.1} s: {}", self.from, self.violations[..shown].join("\n"));
@@ -92,7 +95,8 @@ impl Incident {
         format!("{first}; {} more until {:.1} s{nodes}", self.count - shown, self.until)
     }
 
-    /// The faults of the last seconds. Empty if the promise is checked at the end: then the time says nothing about the cause.
+    /// The faults shortly before the incident, which may have caused it. Empty if the promise is checked at the end of
+    /// the run, because then the time says nothing about the cause.
     pub(crate) fn window<'a>(&self, injected: &'a [InjectedFault]) -> Vec<&'a InjectedFault> {
         if !matches!(self.promise, Promise::NothingVanishes | Promise::NeverBack | Promise::Bounded | Promise::Recovers)
         {

@@ -81,6 +81,7 @@ pub(crate) struct RunRecords {
     pub samples: Vec<RunSample>,
 }
 
+/// The clock and the records of a run, shared by all its tasks.
 pub(crate) struct RunJournal {
     began: Instant,
     records: Mutex<RunRecords>,
@@ -96,6 +97,7 @@ impl RunJournal {
         self.began.elapsed()
     }
 
+    /// Seconds since the start of the run, rounded to milliseconds.
     pub(crate) fn seconds(&self) -> f64 {
         (self.elapsed().as_secs_f64() * 1_000.0).round() / 1_000.0
     }
@@ -106,10 +108,12 @@ impl RunJournal {
         (millis - began.as_millis() as f64) / 1_000.0
     }
 
+    /// Milliseconds since the start of the run.
     pub(crate) fn millis(&self) -> u64 {
         u64::try_from(self.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
+    /// Records a fault that is over, and prints a line about it.
     pub(crate) fn injected(&self, injected: InjectedFault) {
         let evidence = injected.evidence.as_deref().unwrap_or("it did not take effect");
         let line = format_args!("{:<17}{}: {evidence}", name(&injected.fault.kind), injected.target);
@@ -127,6 +131,7 @@ impl RunJournal {
         self.record(promise, what, Some(sighting));
     }
 
+    /// Adds a violation with the current time to its incident.
     fn record(&self, promise: Promise, what: String, sighting: Option<Sighting>) {
         let violation = Violation { promise, at: self.seconds(), what, sighting };
         incident::record(&mut self.records.lock().incidents, violation);
@@ -137,10 +142,12 @@ impl RunJournal {
         self.records.lock().incidents.get(number).cloned()
     }
 
+    /// Attaches the nodes' explanation to the incident with this index, in place of an earlier explanation.
     pub(crate) fn explained(&self, incident: usize, explanation: IncidentExplanation) {
         self.records.lock().incidents[incident].explanation = Some(explanation);
     }
 
+    /// Records a measurement, and updates the progress bar.
     pub(crate) fn sample(&self, sample: RunSample) {
         self.progress.bar(&sample);
         self.records.lock().samples.push(sample);

@@ -1,13 +1,22 @@
 //! `roster chaos`: runs a real cluster with real load, injects faults, and checks that nothing was lost.
 //!
+//! Follow one registration. A client of the workload registers an instance whose version is the current time, and notes
+//! the acknowledgement. An injector then kills the client's node. The client connects to the next node and registers
+//! again, as an SDK would. Meanwhile subscribers check each push: a list that lacks the instance, or goes back to an
+//! older version, is recorded as a violation. After the last fault is repaired, all nodes and subscribers must list
+//! exactly what the clients have registered. The report groups violations into incidents, and prints the schedule that
+//! repeats the faults before them.
+//!
 //! - `nodes.rs` starts the nodes as processes, and `workload.rs` the clients. `client/` is their Nacos client.
-//! - `fault.rs` lists the faults, and `inject/` injects them: with signals, with a proxy between the nodes (`proxy.rs`), and with a
-//!   preloaded library (`shim/`). None of it needs privileges. `platform.rs` tests what works on this machine.
-//! - `push_checker.rs` checks each push, `linearizability.rs` the persistent writes and reads, and `checker.rs` the final state.
+//! - `fault.rs` lists the faults, and `inject/` injects them: with signals, with a proxy between the nodes
+//!   (`proxy.rs`), and with a preloaded library (`shim/`). None of it needs privileges. `platform.rs` tests what works
+//!   on this machine.
+//! - `push_checker.rs` checks each push, `linearizability.rs` the persistent writes and reads, and `checker.rs` the
+//!   final state.
 //! - `journal.rs` records what happens. `progress.rs`, `report.rs` and `timeline.rs` show it.
 //!
-//! A run passes if each `journal::Promise` was kept and each requested fault really happened. The same seed requests the same
-//! faults in the same order. Start at `break_cluster` below.
+//! A run passes if each `journal::Promise` was kept and each requested fault really happened. The same seed requests
+//! the same faults in the same order. Start at `break_cluster` below.
 
 #![expect(clippy::disallowed_methods, reason = "real processes are measured in real time")]
 
@@ -128,6 +137,8 @@ pub fn run(args: ChaosArgs) -> LocalBoxFuture<'static, Result<ExitCode>> {
     Box::pin(execute(args))
 }
 
+/// Prepares the directory, selects the faults that work here, does the run, and prints the report. The data of the
+/// nodes is removed if the run passes.
 async fn execute(args: ChaosArgs) -> Result<ExitCode> {
     for one in &args.schedule {
         ensure!(one.fault.node < args.nodes.into(), "--schedule has {one}, but --nodes is {}", args.nodes);
@@ -146,7 +157,9 @@ async fn execute(args: ChaosArgs) -> Result<ExitCode> {
     // The preloaded library recognizes the files of a node by their real path.
     let platform = Platform::test(&data.canonicalize()?, args.previous.clone());
     let (kinds, skipped) = platform.select(args.requested()).inspect_err(|_| drop(fs::remove_dir_all(temporary)))?;
-    skipped.iter().for_each(|what| say(format_args!("skipped: {what}")));
+    for what in &skipped {
+        say(format_args!("skipped: {what}"));
+    }
     let seconds = args.planned().as_secs() + 10;
     say(format_args!("starting {} nodes and their clients; this takes about {seconds} s", args.nodes));
     let report = break_cluster(&args, &platform, &kinds, skipped).await?;
@@ -161,6 +174,8 @@ async fn execute(args: ChaosArgs) -> Result<ExitCode> {
     Ok(report.exit_code())
 }
 
+/// Does one run: starts nodes and clients, injects faults of these `kinds`, checks all promises, and builds the report.
+/// A broken promise is part of the report, not an error.
 async fn break_cluster(
     args: &ChaosArgs,
     platform: &Platform,
@@ -189,8 +204,8 @@ async fn break_cluster(
         inject_all(args, kinds, &nodes, &journal, &load).await?;
         nodes.all_ready().await?;
         journal.progress.line(journal.seconds(), format_args!("all faults are repaired; checking"));
-        let (truth, held) = load.quiet().await?;
-        let converged = checker::converge(&nodes, &load.watches, &truth, &journal).await;
+        let (expected, held) = load.quiet().await?;
+        let converged = checker::converge(&nodes, &load.watches, &expected, &journal).await;
         anyhow::Ok((held, converged, checker::histories(load.callers.clone(), &nodes, &journal).await?))
     };
     let (held, converged, checked) = outcome.await.unwrap_or_else(|error| {
@@ -229,7 +244,8 @@ async fn break_cluster(
     })
 }
 
-/// Injects the schedule. Without one, injects the faults of all groups until the time is over, and each fault at least once.
+/// Injects the schedule. Without one, injects the faults of all groups until the time is over, and each fault at least
+/// once.
 async fn inject_all(
     args: &ChaosArgs,
     kinds: &[FaultKind],
@@ -244,7 +260,7 @@ async fn inject_all(
         journal: journal.clone(),
         servers: load.servers.clone(),
         load_balancer: load.load_balancer.clone(),
-        chance: SeededRng::new(args.seed, 2_000 + number as u64),
+        rng: SeededRng::new(args.seed, 2_000 + number as u64),
     };
     for (number, group) in FaultGroup::ALL.into_iter().enumerate() {
         let injector = injector(number);
@@ -279,18 +295,21 @@ async fn inject_scheduled(mut injector: Injector, mut faults: Vec<ScheduledFault
     Ok(())
 }
 
+/// Injects faults of one group in a seeded random order: each kind once, even if that takes longer than `until`, and
+/// then by their frequency.
 async fn inject_random(mut injector: Injector, kinds: Vec<FaultKind>, until: Instant) -> Result<()> {
     // Inject each fault once, then repeat them according to their frequency.
-    let (mut round, mut count) = (kinds.clone(), 0);
+    let mut round = kinds.clone();
+    let mut count = 0;
     while !kinds.is_empty() && (count < kinds.len() || Instant::now() < until) {
         count += 1;
         if round.is_empty() {
             round = kinds.iter().flat_map(|kind| iter::repeat_n(*kind, kind.frequency())).collect();
         }
-        let kind = round.swap_remove(injector.chance.below(round.len()));
+        let kind = round.swap_remove(injector.rng.below(round.len()));
         let fault = injector.draw(kind).await?;
         injector.inject(fault).await?;
-        let pause = PAUSE.mul_f64(0.3 + injector.chance.below(140) as f64 / 100.0);
+        let pause = PAUSE.mul_f64(0.3 + injector.rng.below(140) as f64 / 100.0);
         let next = Instant::now() + pause;
         sleep_until(if count < kinds.len() { next } else { next.min(until) }).await;
     }

@@ -1,8 +1,8 @@
-//! Records what callers asked and were told, and checks that it is linearizable: there must be one order of all operations that
-//! explains every answer.
+//! Records what callers asked and were told, and checks that it is linearizable: there must be one order of all
+//! operations that explains every answer.
 //!
-//! Each register (for example a persistent instance) is checked on its own. If the outcome of a write is unknown, it may take
-//! effect at any later time. A read without an answer is ignored.
+//! Each register (for example a persistent instance) is checked on its own. If the outcome of a write is unknown, it
+//! may take effect at any later time. A read without an answer is ignored.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -65,7 +65,8 @@ impl<K> Default for Histories<K> {
 }
 
 impl<K: Copy + Ord> Histories<K> {
-    /// A new caller. A caller whose call gets no answer cannot make another one, so take a new one then.
+    /// Allocates the id of a new caller. A caller whose call gets no answer cannot make another one, so take a new id
+    /// then.
     pub fn caller(&self) -> usize {
         self.callers.fetch_add(1, Relaxed)
     }
@@ -80,7 +81,8 @@ impl<K: Copy + Ord> Histories<K> {
         self.actions.lock().entry(key).or_default().push((caller, Action::Response(operation)));
     }
 
-    /// Removes the last call of a caller. To be used when it certainly had no effect.
+    /// Removes the last call of a caller. To be used when it certainly had no effect. Panics if the caller has made no
+    /// call on this register.
     pub fn take_back(&self, key: K, caller: usize) {
         let mut all = self.actions.lock();
         let actions = all.entry(key).or_default();
@@ -93,7 +95,8 @@ impl<K: Copy + Ord> Histories<K> {
         self.actions.lock().keys().copied().collect()
     }
 
-    /// Returns the number of operations of each register, and the registers whose history is not linearizable. May take long.
+    /// Returns the number of operations of each register, and the registers whose history is not linearizable. May take
+    /// long.
     pub fn check(&self) -> (BTreeMap<K, usize>, Vec<(K, String)>) {
         let all = self.actions.lock().clone();
         let counts = all.iter().map(|(key, actions)| (*key, actions.len() / 2)).collect();
@@ -102,6 +105,7 @@ impl<K: Copy + Ord> Histories<K> {
     }
 }
 
+/// Whether some order of the operations, consistent with their real-time order, explains all answers of one register.
 fn is_linearizable(actions: &RegisterHistory) -> bool {
     let actions = completed(actions.clone());
     actions.is_empty() || WGLChecker::<RegisterModel>::is_linearizable(History::from_actions(actions))

@@ -21,11 +21,15 @@ pub(crate) struct LoadBalancer {
 }
 
 impl LoadBalancer {
+    /// Listens on a free local port for each node, and forwards its connections to that node.
     pub(crate) async fn start(nodes: impl Iterator<Item = ServerEndpoint>) -> io::Result<Self> {
-        let (resets, mut endpoints, mut listeners) = (watch::Sender::new(()), Vec::new(), JoinSet::new());
+        let resets = watch::Sender::new(());
+        let mut endpoints = Vec::new();
+        let mut listeners = JoinSet::new();
         for node in nodes {
             let listener = TcpListener::bind("127.0.0.1:0").await?;
-            let (address, resets) = (node.uri.trim_start_matches("http://").to_owned(), resets.clone());
+            let address = node.uri.trim_start_matches("http://").to_owned();
+            let resets = resets.clone();
             endpoints.push(ServerEndpoint { uri: format!("http://{}", listener.local_addr()?), ..node });
             listeners.spawn(async move {
                 while let Ok((client, _)) = listener.accept().await {
@@ -44,6 +48,7 @@ impl LoadBalancer {
     }
 }
 
+/// Copies bytes between a client and a node in both directions, until the connection ends or `reset` fires.
 async fn forward(mut client: TcpStream, node: String, mut reset: watch::Receiver<()>) -> io::Result<()> {
     let mut node = TcpStream::connect(node).await?;
     client.set_nodelay(true)?;

@@ -26,18 +26,18 @@ use super::{http_client::HttpClient, platform::Platform, proxy::ProxyLinks, shim
 
 /// Longest wait for a node to be ready. Nodes may wait 30 s for the data of other nodes.
 pub(crate) const READY: Duration = Duration::from_secs(60);
-const LOOK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Longest wait for a node to stop after SIGTERM.
 const STOPPING: Duration = Duration::from_secs(30);
 
 /// Which binary a node runs.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Release {
-    /// This one.
+    /// The binary that runs `roster chaos`.
     This,
-    /// This one, with a limit for the cluster version, so that the node can be rolled back.
+    /// The same binary with a limit for the cluster version, so that the node can be rolled back.
     ThisHeldBack,
-    /// That of `--previous`.
+    /// The binary of `--previous`.
     Previous,
 }
 
@@ -53,7 +53,7 @@ pub(crate) struct ChaosNode {
     pub data: PathBuf,
     port: u16,
     pub shim: Option<Shim>,
-    /// For its next start.
+    /// The binary for the next start of the node.
     pub release: Mutex<Release>,
     child: Mutex<Option<ChildProcess>>,
 }
@@ -73,11 +73,13 @@ pub(crate) struct ChaosCluster {
 }
 
 impl ChaosCluster {
-    /// Starts the nodes, and waits until they are ready. They use the proxy and the preloaded library if these work here.
+    /// Starts the nodes, and waits until they are ready. They use the proxy and the preloaded library if these work
+    /// here.
     pub(crate) async fn start(count: usize, platform: &Platform) -> Result<Self> {
         let ports = free_ports(count)?;
         let links = ProxyLinks::new(count);
-        let (library, has_proxy) = (platform.library.as_ref().ok(), platform.proxy.is_ok());
+        let library = platform.library.as_ref().ok();
+        let has_proxy = platform.proxy.is_ok();
         let host = |number: usize| if has_proxy { ProxyLinks::host(number) } else { Ipv4Addr::LOCALHOST.into() };
         let known = |number: usize| format!("{}:{}", host(number), ports[number]);
         let peers = (0..count).map(known).collect::<Vec<_>>().join(",");
@@ -122,7 +124,7 @@ impl ChaosCluster {
         Ok(nodes)
     }
 
-    /// Starts the process of a node.
+    /// Starts the process of a node with the release that is set for it, without waiting until it is ready.
     pub(crate) fn launch(&self, number: usize) -> Result<()> {
         let node = &self.all[number];
         let release = *node.release.lock();
@@ -143,16 +145,17 @@ impl ChaosCluster {
         Ok(())
     }
 
-    /// Waits until a node is ready.
+    /// Waits until a node is ready. Fails after [`READY`].
     pub(crate) async fn ready(&self, number: usize) -> Result<()> {
         let until = Instant::now() + READY;
         while !self.is_ready(number).await {
             ensure!(Instant::now() < until, "node {} is not ready in {READY:?}", number + 1);
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }
 
+    /// Waits until each node has been ready. Fails if one takes too long.
     pub(crate) async fn all_ready(&self) -> Result<()> {
         for number in 0..self.all.len() {
             self.ready(number).await?;
@@ -164,7 +167,7 @@ impl ChaosCluster {
         self.http.get(&self.all[number].main, "/v2/console/health/readiness").await.is_some()
     }
 
-    /// The state of the cluster as one node reports it.
+    /// The JSON of `/roster/v1/cluster` at one node. `None` if the request fails.
     pub(crate) async fn cluster(&self, number: usize) -> Option<Value> {
         self.http.get(&self.all[number].main, "/roster/v1/cluster").await
     }
@@ -177,7 +180,7 @@ impl ChaosCluster {
                 let body = json!({"address": advertised}).to_string();
                 // The role shows whether it worked.
                 let _ = self.http.call(Method::POST, main, "/roster/v1/cluster/leader", body.into()).await;
-                sleep(LOOK).await;
+                sleep(POLL_INTERVAL).await;
             }
         };
         timeout(wait, transfer).await.is_ok()
@@ -187,7 +190,7 @@ impl ChaosCluster {
         self.cluster(number).await.is_some_and(|cluster| cluster["raft"]["role"] == "leader")
     }
 
-    /// Waits for a leader and returns it.
+    /// Waits until a node calls itself the Raft leader, and returns its index. Fails after [`READY`].
     pub(crate) async fn leader(&self) -> Result<usize> {
         let until = Instant::now() + READY;
         while Instant::now() < until {
@@ -196,7 +199,7 @@ impl ChaosCluster {
                     return Ok(number);
                 }
             }
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
         bail!("there is no leader after {READY:?}")
     }
@@ -239,7 +242,7 @@ impl ChaosNode {
             if let Some(status) = child.0.try_wait()? {
                 return Ok(status);
             }
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
         bail!("node {} did not stop in {STOPPING:?}", self.number + 1)
     }

@@ -1,7 +1,9 @@
-//! Callers that write and read persistent instances and configs over HTTP at random nodes, and record all calls and answers.
+//! Callers that write and read persistent instances and configs over HTTP at random nodes, and record all calls and
+//! answers.
 //!
-//! Time is divided into eras, each with its own histories. A later era reuses the names of an earlier one, so the data of the nodes
-//! has a constant size. Before that the earlier era is closed: its last values are read, and the later era begins with them.
+//! Time is divided into eras, each with its own histories. A later era reuses the names of an earlier one, so the data
+//! of the nodes has a constant size. Before that the earlier era is closed: its last values are read, and the later era
+//! begins with them.
 
 use std::{
     ops::RangeBounds,
@@ -30,12 +32,13 @@ use crate::{
     random::SeededRng,
 };
 
-/// Number of instances in one service. With many instances, each has few calls with an unknown outcome. Each such call doubles
-/// the work of checking the history.
+/// Number of instances in one service. With many instances, each has few calls with an unknown outcome. Each such call
+/// doubles the work of checking the history.
 const INSTANCES: usize = 12;
 /// How long a service is used, for the same reason.
 const ERA: Duration = Duration::from_secs(10);
-/// Number of eras with different names. An era is closed after half of them, when none of its calls can be on its way any more.
+/// Number of eras with different names. An era is closed after half of them, when none of its calls can be on its way
+/// any more.
 pub(super) const NAMES: usize = 12;
 const PAUSE: Duration = Duration::from_millis(20);
 /// One of so many versions of configs is large, up to this size.
@@ -43,7 +46,7 @@ const LARGE_ONE_IN: usize = 50;
 const LARGEST_BYTES: usize = 1_000_000;
 /// How often a list is read at the end until it succeeds, and the pause between attempts.
 const TRIES: usize = 40;
-const AGAIN: Duration = Duration::from_millis(250);
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// Nodes check the health of persistent instances, so they connect to this address. It must be on this machine.
 const IP: &str = "127.0.2.1";
 
@@ -82,14 +85,14 @@ pub(crate) struct PersistentWorkload {
 }
 
 impl PersistentWorkload {
-    /// Makes one call after the other until `quiet`.
-    pub(crate) async fn act(self: Arc<Self>, mut chance: SeededRng, quiet: CancellationToken) {
+    /// Runs one caller: writes, deletes and reads random registers at random nodes, until `quiet` is cancelled.
+    pub(crate) async fn act(self: Arc<Self>, mut rng: SeededRng, quiet: CancellationToken) {
         let mut caller = self.histories.caller();
         while !quiet.is_cancelled() {
-            let kind = if chance.below(3) == 0 { RegisterKind::Config } else { RegisterKind::Instance };
-            let key = (kind, self.era(), 1 + chance.below(INSTANCES) as u16);
-            let node = &self.nodes[chance.below(self.nodes.len())];
-            let outcome = match chance.below(10) {
+            let kind = if rng.below(3) == 0 { RegisterKind::Config } else { RegisterKind::Instance };
+            let key = (kind, self.era(), 1 + rng.below(INSTANCES) as u16);
+            let node = &self.nodes[rng.below(self.nodes.len())];
+            let outcome = match rng.below(10) {
                 0..5 => {
                     self.write(node, key, caller, RegisterOperation::Put(self.versions.fetch_add(1, Relaxed))).await
                 }
@@ -101,20 +104,23 @@ impl PersistentWorkload {
             if matches!(outcome, CallOutcome::Unknown) {
                 caller = self.histories.caller();
             }
-            sleep(chance.around(PAUSE)).await;
+            sleep(rng.around(PAUSE)).await;
         }
     }
 
-    /// The current era. It lasts longer if the names of the next one are not free yet.
+    /// The number of the current era, a time slice with histories of its own. An era lasts longer than [`ERA`] if the
+    /// next one would reuse the service name of an era that is not closed yet.
     pub(super) fn era(&self) -> usize {
         let due = (self.journal.elapsed().as_secs() / ERA.as_secs()) as usize;
         due.min(self.first_open.load(Acquire) + NAMES - 1)
     }
 
-    /// Closes one era after the other until `quiet`.
-    pub(crate) async fn close_eras(self: Arc<Self>, mut chance: SeededRng, quiet: CancellationToken) {
-        while quiet.run_until_cancelled(sleep(AGAIN)).await.is_some() {
-            let (era, node) = (self.first_open.load(Acquire), &self.nodes[chance.below(self.nodes.len())]);
+    /// Closes each era once none of its calls can still be in flight, so that its names can be reused. Runs until
+    /// `quiet` is cancelled.
+    pub(crate) async fn close_eras(self: Arc<Self>, mut rng: SeededRng, quiet: CancellationToken) {
+        while quiet.run_until_cancelled(sleep(RETRY_PAUSE)).await.is_some() {
+            let era = self.first_open.load(Acquire);
+            let node = &self.nodes[rng.below(self.nodes.len())];
             if era + NAMES / 2 <= self.era() {
                 // If the node does not answer, another one is asked.
                 quiet.run_until_cancelled(timeout(ERA, self.close(node, era))).await;
@@ -122,12 +128,15 @@ impl PersistentWorkload {
         }
     }
 
+    /// Reads and checks the final values of an era at `node`, and records them as the first writes of the era that
+    /// reuses its names.
     async fn close(&self, node: &str, era: usize) -> Result<()> {
         let last = self.read_eras(node, era..=era).await?;
         self.check_appends(node, era..=era).await?;
         let caller = self.histories.caller();
         for ((kind, _, number), version) in last {
-            let (key, put) = ((kind, era + NAMES, number), RegisterOperation::Put(version));
+            let key = (kind, era + NAMES, number);
+            let put = RegisterOperation::Put(version);
             self.histories.called(key, caller, put);
             self.histories.answered(key, caller, put);
         }
@@ -135,6 +144,8 @@ impl PersistentWorkload {
         Ok(())
     }
 
+    /// Puts or deletes a register at a node, and records the call in the history. A call that certainly failed is
+    /// removed again, and a call with an unknown outcome stays unanswered.
     async fn write(&self, node: &str, key: RegisterKey, caller: usize, operation: RegisterOperation) -> CallOutcome {
         let method = if matches!(operation, RegisterOperation::Put(_)) { Method::POST } else { Method::DELETE };
         let target = target(key, operation);
@@ -154,13 +165,16 @@ impl PersistentWorkload {
         };
         match outcome {
             CallOutcome::Done => self.histories.answered(key, caller, operation),
-            // The history goes on without the call. If it had an effect after all, no order of calls explains the later reads.
+            // The history goes on without the call. If it had an effect after all, no order of calls explains the later
+            // reads.
             CallOutcome::NotDone => self.histories.take_back(key, caller),
             CallOutcome::Unknown => {}
         }
         outcome
     }
 
+    /// Reads a register with a strong read, and records call and answer in the history. A failed read stays unanswered
+    /// there, and its outcome is `Unknown`.
     async fn read(&self, node: &str, key: RegisterKey, caller: usize) -> CallOutcome {
         self.histories.called(key, caller, RegisterOperation::Read(None));
         let seen = match key {
@@ -177,7 +191,8 @@ impl PersistentWorkload {
         }
     }
 
-    /// Reads the version of a config with a strong read.
+    /// Reads the version of a config with a strong read. `None` if the config does not exist. Records a violation if
+    /// the content is not what was written for that version.
     async fn config(&self, node: &str, key: RegisterKey) -> Result<Option<u64>> {
         let content = self.content(node, &target(key, RegisterOperation::Read(None))).await?;
         let Some(content) = content else { return Ok(None) };
@@ -193,15 +208,15 @@ impl PersistentWorkload {
 
     /// The content of a version of a config: its number, and sometimes random letters, which compress badly.
     fn content_of(&self, version: u64) -> String {
-        let mut chance = SeededRng::new(version, 0);
-        let length =
-            if self.has_large_values && chance.below(LARGE_ONE_IN) == 0 { chance.below(LARGEST_BYTES) } else { 0 };
+        let mut rng = SeededRng::new(version, 0);
+        let length = if self.has_large_values && rng.below(LARGE_ONE_IN) == 0 { rng.below(LARGEST_BYTES) } else { 0 };
         let mut content = format!("{version}.");
-        content.extend((0..length).map(|_| char::from(b'a' + chance.below(26) as u8)));
+        content.extend((0..length).map(|_| char::from(b'a' + rng.below(26) as u8)));
         content
     }
 
-    /// Reads a config over the v2 API.
+    /// Reads the content of a config from `target`, a path and query of the v2 API. `None` if the config does not
+    /// exist.
     pub(super) async fn content(&self, node: &str, target: &str) -> Result<Option<String>> {
         match self.http.call(Method::GET, node, target, Bytes::new()).await? {
             (404, _) => Ok(None),
@@ -221,19 +236,20 @@ impl PersistentWorkload {
         serde_json::from_slice(&body).context("cannot parse the list")
     }
 
-    /// Reads all registers of these eras at a node, and records the reads. Returns those that have a version. Repeats a read,
-    /// because a node that has just started refuses it.
+    /// Reads all registers of these eras at a node, and records the reads. Returns those that have a version. Repeats a
+    /// read, because a node that has just started refuses it.
     pub(crate) async fn read_eras(&self, node: &str, eras: impl RangeBounds<usize>) -> Result<Vec<(RegisterKey, u64)>> {
-        let (caller, mut versions) = (self.histories.caller(), Vec::new());
+        let caller = self.histories.caller();
+        let mut versions = Vec::new();
         let mut last: Option<(usize, ListedService)> = None;
         for key @ (kind, number, port) in self.histories.keys().into_iter().filter(|key| eras.contains(&key.1)) {
             self.histories.called(key, caller, RegisterOperation::Read(None));
             let seen = if kind == RegisterKind::Config {
-                patiently(|| self.config(node, key)).await
+                retry_read(|| self.config(node, key)).await
             } else {
                 let view = match last.take() {
                     Some((known, view)) if known == number => Ok(view),
-                    _ => patiently(|| self.list(node, number)).await,
+                    _ => retry_read(|| self.list(node, number)).await,
                 };
                 view.map(|view| version(&last.insert((number, view)).1, port))
             };
@@ -245,13 +261,13 @@ impl PersistentWorkload {
     }
 }
 
-/// Reads until it succeeds.
-pub(super) async fn patiently<T, F: Future<Output = Result<T>>>(read: impl Fn() -> F) -> Result<T> {
+/// Repeats a read until it succeeds, at most [`TRIES`] times. Returns the last error otherwise.
+pub(super) async fn retry_read<T, F: Future<Output = Result<T>>>(read: impl Fn() -> F) -> Result<T> {
     for _ in 1..TRIES {
         if let Ok(seen) = read().await {
             return Ok(seen);
         }
-        sleep(AGAIN).await;
+        sleep(RETRY_PAUSE).await;
     }
     read().await
 }
@@ -261,6 +277,7 @@ pub(super) fn service(era: usize) -> String {
     format!("chaos-history-{}", era % NAMES)
 }
 
+/// The version of the instance with this port. None if the list lacks the instance.
 fn version(view: &ListedService, port: u16) -> Option<u64> {
     view.hosts.iter().find(|host| host.port == port)?.metadata.version.parse().ok()
 }

@@ -37,6 +37,8 @@ pub(crate) struct Platform {
 }
 
 impl Platform {
+    /// Tries the preloaded library, the proxy and `/proc`, to learn which faults and checks work here. Also raises the
+    /// limit of open files.
     pub(crate) fn test(dir: &Path, previous: Option<PathBuf>) -> Self {
         let limit = getrlimit(Resource::Nofile);
         if limit.current.is_some_and(|current| current < OPEN_FILES) {
@@ -47,8 +49,8 @@ impl Platform {
         Self { dir: dir.to_owned(), library: test_library(dir), proxy: test_proxy(), measures_processes, previous }
     }
 
-    /// Returns the faults to inject, and what is skipped with the reason. Without a request these are all faults that work here.
-    /// A requested fault that does not work is an error.
+    /// Returns the faults to inject, and what is skipped with the reason. Without a request these are all faults that
+    /// work here. A requested fault that does not work is an error.
     pub(crate) fn select(&self, requested: Vec<FaultKind>) -> Result<(Vec<FaultKind>, Vec<String>)> {
         let is_default = requested.is_empty();
         let mut kinds = if is_default { FaultKind::value_variants().to_vec() } else { requested };
@@ -69,11 +71,13 @@ impl Platform {
         };
         require(self.library.as_ref().err(), FaultKind::needs_shim)?;
         require(self.proxy.as_ref().err(), |kind| kind.group() == FaultGroup::Network)?;
+        let no_proc = (!self.measures_processes).then(|| anyhow!("it needs /proc"));
+        require(no_proc.as_ref(), |kind| kind == FaultKind::CpuLimit)?;
         let too_old =
             self.previous.as_ref().map(|_| anyhow!("the release of --previous may not withstand these faults"));
         require(too_old.as_ref(), FaultKind::changes_files)?;
         if is_default {
-            require(too_old.as_ref(), FaultKind::tests_leases)?;
+            require(too_old.as_ref(), |kind| kind.tests_leases() || kind.overloads())?;
         }
         if !self.measures_processes {
             skipped.push("the check of memory and open files: it needs /proc".to_owned());
@@ -82,7 +86,8 @@ impl Platform {
     }
 }
 
-/// Preloads the library into this binary, and expects that it makes a write fail.
+/// Installs the fault-injection library in `dir`, and returns its path. Fails unless preloading it into a child process
+/// really makes a write fail.
 fn test_library(dir: &Path) -> Result<PathBuf> {
     let library = shim::install(dir)?;
     let output = dir.join("test.out");
@@ -95,7 +100,7 @@ fn test_library(dir: &Path) -> Result<PathBuf> {
     Ok(library)
 }
 
-/// Listens on an address of the proxy.
+/// Checks that this machine can listen on the additional loopback addresses that the proxy needs.
 fn test_proxy() -> Result<()> {
     let host = ProxyLinks::host(0);
     TcpListener::bind((host, 0)).map(drop).with_context(|| format!("the proxy cannot listen on {host}"))
@@ -117,7 +122,11 @@ mod tests {
         for kind in FaultKind::value_variants() {
             let is_named = skipped.iter().any(|line| line.split([',', ':', ' ']).any(|word| word == name(kind)));
             assert_ne!(kinds.contains(kind), is_named, "{kind:?}");
-            assert_eq!(platform.select(vec![*kind]).is_err(), is_named && !kind.tests_leases(), "{kind:?}");
+            assert_eq!(
+                platform.select(vec![*kind]).is_err(),
+                is_named && !kind.tests_leases() && *kind != FaultKind::Flood,
+                "{kind:?}"
+            );
         }
     }
 }

@@ -25,10 +25,12 @@ impl ProgressDisplay {
         Self { planned, erase: io::stderr().is_terminal().then_some(ERASE) }
     }
 
+    /// Prints a permanent line with its time, in place of the progress bar.
     pub(crate) fn line(&self, seconds: f64, text: fmt::Arguments<'_>) {
         say(format_args!("{}{seconds:>5.0} s  {text}", self.erase.unwrap_or_default()));
     }
 
+    /// Redraws the progress bar with the time and the number of ready nodes.
     pub(crate) fn bar(&self, RunSample { at, ready, .. }: &RunSample) {
         // The last repairs and the checks come after the planned time.
         let done = ((at / self.planned.as_secs_f64() * WIDTH as f64) as usize).min(WIDTH - 1);
@@ -39,6 +41,7 @@ impl ProgressDisplay {
         self.replace_bar(format_args!(""));
     }
 
+    /// Overwrites the current line of the terminal. Does nothing if standard error is no terminal.
     fn replace_bar(&self, text: fmt::Arguments<'_>) {
         if let Some(erase) = self.erase {
             // The run goes on if nobody watches.

@@ -1,8 +1,8 @@
 //! The network between the nodes: a proxy that can delay and hold back data, for each pair of nodes and each direction.
 //!
-//! Each node is known to the others by an address of this proxy. While a link is cut, its data waits and is delivered later, as
-//! with TCP. New connections over a cut link are accepted but get no data. Data is never lost, reordered or changed. This needs
-//! no privileges.
+//! Each node is known to the others by an address of this proxy. While a link is cut, its data waits and is delivered
+//! later, as with TCP. New connections over a cut link are accepted but get no data. Data is never lost, reordered or
+//! changed. This needs no privileges.
 
 use std::{
     io,
@@ -102,10 +102,12 @@ impl ProxyLinks {
         nodes.clone().flat_map(|from| nodes.clone().map(move |to| (from, to))).filter(|(from, to)| from != to).collect()
     }
 
-    /// Accepts connections to a node and forwards them to `real`, until the value is dropped.
+    /// Listens on `port` of the proxy's address for `node`, and returns. A background task forwards the connections to
+    /// `real` until these links are dropped.
     pub async fn serve(self: &Arc<Self>, node: usize, port: u16, real: SocketAddr) -> io::Result<()> {
         let listener = TcpListener::bind((Self::host(node), port)).await?;
-        let (links, stop) = (Arc::downgrade(self), self.stop.clone());
+        let links = Arc::downgrade(self);
+        let stop = self.stop.clone();
         tokio::spawn(async move {
             while let Some(accepted) = stop.run_until_cancelled(listener.accept()).await {
                 let (Ok((socket, _)), Some(links)) = (accepted, links.upgrade()) else { continue };
@@ -115,7 +117,8 @@ impl ProxyLinks {
         Ok(())
     }
 
-    /// Reads the first step of a handshake. Returns the node that it names as the caller, and its bytes.
+    /// Reads the first message of the handshake between nodes. Returns the index of the calling node, and the consumed
+    /// bytes, which must still be forwarded. `None` if the caller is no node of this cluster.
     async fn caller(&self, socket: &mut TcpStream) -> Option<(usize, Vec<u8>)> {
         let length = socket.read_u16().await.ok()?;
         let mut step = vec![0; length.into()];
@@ -126,13 +129,16 @@ impl ProxyLinks {
         Some((node, [&length.to_be_bytes(), &*step].concat()))
     }
 
+    /// Proxies one connection to node `to`, which listens at `real`. The handshake names the calling node, and so the
+    /// links whose faults apply.
     async fn pass(self: Arc<Self>, to: usize, mut socket: TcpStream, real: SocketAddr) {
         // Connections of others than nodes are closed.
         let Some(Some((from, hello))) = self.stop.run_until_cancelled(self.caller(&mut socket)).await else { return };
         let Ok(other) = TcpStream::connect(real).await else { return };
         // Without nodelay, small messages would wait for each other. If it cannot be set, they are only slower.
         let _ = (socket.set_nodelay(true), other.set_nodelay(true));
-        let ((near_in, near_out), (far_in, far_out)) = (socket.into_split(), other.into_split());
+        let (near_in, near_out) = socket.into_split();
+        let (far_in, far_out) = other.into_split();
         tokio::select! {
             () = self.stop.cancelled() => {}
             () = self.pump(from, to, hello.as_slice().chain(near_in), far_out) => {}
@@ -140,15 +146,17 @@ impl ProxyLinks {
         }
     }
 
+    /// Copies one direction of a connection, and delays or holds back each chunk as the condition of the link demands.
+    /// Returns when the input has ended and is delivered, or a write fails.
     async fn pump(&self, from: usize, to: usize, mut read: impl AsyncRead + Unpin, mut write: tcp::OwnedWriteHalf) {
         let line = &self.lines[from][to];
         let (queue, mut queued) = mpsc::channel(QUEUED_CHUNKS);
         let receive = async move {
-            let mut chance = SeededRng::new(from as u64, to as u64);
+            let mut rng = SeededRng::new(from as u64, to as u64);
             let mut buffer = vec![0; CHUNK];
             while let Ok(length @ 1..) = read.read(&mut buffer).await {
                 // If sending fails, the other half has ended, and this one is dropped.
-                let _ = queue.send((line.arrival(length, &mut chance), buffer[..length].to_vec())).await;
+                let _ = queue.send((line.arrival(length, &mut rng), buffer[..length].to_vec())).await;
             }
             drop(queue);
             std::future::pending::<()>().await;
@@ -173,13 +181,14 @@ impl ProxyLinks {
 }
 
 impl ProxyLink {
-    /// When a chunk that is sent now arrives. None if the link has no fault.
-    fn arrival(&self, length: usize, chance: &mut SeededRng) -> Option<Instant> {
+    /// Computes when a chunk of `length` bytes that is sent now arrives, books its share of the link's bandwidth, and
+    /// counts it as held back. `None` if the link has no fault, so that the chunk goes at once.
+    fn arrival(&self, length: usize, rng: &mut SeededRng) -> Option<Instant> {
         let condition = Some(*self.condition.borrow()).filter(|now| *now != LinkCondition::default())?;
         self.held.fetch_add(1, Relaxed);
         let sending =
             condition.rate.map_or(Duration::ZERO, |rate| Duration::from_secs_f64(length as f64 / f64::from(rate)));
-        let lost = if condition.loss > chance.below(100) { SENT_AGAIN } else { Duration::ZERO };
+        let lost = if condition.loss > rng.below(100) { SENT_AGAIN } else { Duration::ZERO };
         let mut busy_until = self.busy_until.lock();
         *busy_until = Instant::now().max(*busy_until) + sending;
         Some(*busy_until + condition.delay + lost)

@@ -1,7 +1,8 @@
 //! Checks what subscribers get.
 //!
-//! A connection must never get an older version of an instance after a newer one, and no list may lack an instance whose client
-//! keeps it. The version of an instance is the time at which it was published, so it also shows how long the push took.
+//! A connection must never get an older version of an instance after a newer one, and no list may lack an instance
+//! whose client keeps it. The version of an instance is the time at which it was published, so it also shows how long
+//! the push took.
 
 use std::{
     collections::BTreeMap,
@@ -38,8 +39,8 @@ pub(crate) struct SharedChecks {
 }
 
 impl SharedChecks {
-    /// Whether the client never deregisters the instance. Other instances may appear again for a while: an earlier connection
-    /// of their client may not have ended for all nodes.
+    /// Whether the client never deregisters the instance. Other instances may appear again for a while: an earlier
+    /// connection of their client may not have ended for all nodes.
     fn is_kept(&self, view: &ListedService, host: &ListedInstance) -> bool {
         self.steady.lock().acknowledged.contains_key(&(view.name.clone(), host.ip.clone(), host.port))
     }
@@ -69,7 +70,8 @@ impl CheckedSubscriber {
         Arc::new(Self { name, shared, now: Mutex::default() })
     }
 
-    /// Begins a new connection to a node, without any lists.
+    /// Returns the checker for the subscriber's new connection to `node`. It starts without lists, and replaces that of
+    /// the previous connection.
     pub(crate) fn open(self: &Arc<Self>, node: usize) -> ConnectionChecker {
         let shown = Arc::new(ConnectionViews { node, views: Mutex::default() });
         *self.now.lock() = Some(Arc::downgrade(&shown));
@@ -95,8 +97,10 @@ impl CheckedSubscriber {
 }
 
 impl ConnectionChecker {
+    /// The callback that parses and checks each push on this connection.
     pub(crate) fn on_push(&self) -> PushCallback {
-        let (shown, watch) = (self.shown.clone(), self.watch.clone());
+        let shown = self.shown.clone();
+        let watch = self.watch.clone();
         Arc::new(move |push| match push.view() {
             Ok(view) => shown.take(&watch, &view, true),
             Err(error) => watch.shared.journal.violated(Promise::FinalPush, format!("cannot parse a push: {error}")),
@@ -110,6 +114,8 @@ impl ConnectionChecker {
 }
 
 impl ConnectionViews {
+    /// Checks and stores a received list, unless SDKs would ignore it as outdated. No steady instance may be missing or
+    /// go back to an older version. If the list was `pushed`, also measures the latency.
     fn take(&self, watch: &CheckedSubscriber, view: &ListedService, pushed: bool) {
         let now = watch.shared.journal.millis();
         let mut views = self.views.lock();
@@ -120,7 +126,8 @@ impl ConnectionViews {
         }
         let both = view.hosts.iter().filter_map(|host| Some((host, find(known, host)?)));
         for (host, old) in both.filter(|(host, _)| watch.shared.is_kept(view, host)) {
-            let (new, old) = (version(host), version(old));
+            let new = version(host);
+            let old = version(old);
             if new < old {
                 let what = format!(
                     "{} got {}:{} of {} with version {new} after {old}",
@@ -137,14 +144,15 @@ impl ConnectionViews {
                 *slowest = (*slowest).max(now.saturating_sub(new));
             }
         }
-        watch.judge(self.node, view);
+        watch.check_complete(self.node, view);
         *known = view.clone();
     }
 }
 
 impl CheckedSubscriber {
-    /// Checks that a list contains all instances that it must contain.
-    fn judge(&self, node: usize, view: &ListedService) {
+    /// Records a violation for each instance that `view` lacks, although its client keeps it registered. Does nothing
+    /// during the warm-up.
+    fn check_complete(&self, node: usize, view: &ListedService) {
         let steady = self.shared.steady.lock();
         if !steady.is_known {
             return;
@@ -164,7 +172,8 @@ impl CheckedSubscriber {
     /// The age in milliseconds of the oldest change that this subscriber does not have. None if it is not connected.
     pub(crate) fn lag(&self, now: u64) -> Option<u64> {
         let shown = self.now.lock().as_ref().and_then(Weak::upgrade)?;
-        let (views, steady) = (shown.views.lock(), self.shared.steady.lock());
+        let views = shown.views.lock();
+        let steady = self.shared.steady.lock();
         let behind = steady.acknowledged.iter().filter_map(|((service, ip, port), newest)| {
             let view = views.get(service)?;
             let seen = view.hosts.iter().find(|host| host.ip == *ip && host.port == *port).map_or(0, version);
@@ -174,10 +183,12 @@ impl CheckedSubscriber {
     }
 }
 
+/// The instance in `view` with the IP and port of `host`.
 fn find<'a>(view: &'a ListedService, host: &ListedInstance) -> Option<&'a ListedInstance> {
     view.hosts.iter().find(|known| known.ip == host.ip && known.port == host.port)
 }
 
+/// The version of an instance: when it was published, in milliseconds since the start. 0 if it has none.
 fn version(host: &ListedInstance) -> u64 {
     host.metadata.version.parse().unwrap_or(0)
 }

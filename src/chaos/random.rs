@@ -8,9 +8,9 @@ pub(crate) struct SeededRng(u64);
 impl SeededRng {
     /// Creates a generator. The same seed with another `stream` gives unrelated numbers.
     pub(crate) fn new(seed: u64, stream: u64) -> Self {
-        let mut chance = Self(seed ^ stream.wrapping_mul(0xD1B5_4A32_D192_ED03));
-        chance.next();
-        chance
+        let mut rng = Self(seed ^ stream.wrapping_mul(0xD1B5_4A32_D192_ED03));
+        rng.next();
+        rng
     }
 
     fn next(&mut self) -> u64 {
@@ -38,8 +38,8 @@ mod tests {
     #[test]
     fn a_seed_repeats_itself_and_streams_differ() {
         let draw = |seed, stream| {
-            let mut chance = SeededRng::new(seed, stream);
-            (0..20).map(|_| chance.below(1000)).collect::<Vec<_>>()
+            let mut rng = SeededRng::new(seed, stream);
+            (0..20).map(|_| rng.below(1000)).collect::<Vec<_>>()
         };
         assert_eq!(draw(7, 1), draw(7, 1));
         assert_ne!(draw(7, 1), draw(7, 2));

@@ -59,12 +59,12 @@ pub(crate) struct RunStatistics {
 impl RunStatistics {
     /// The highest values of all samples.
     pub(crate) fn peaks(samples: &[RunSample]) -> Self {
-        let most = |value: fn(&RunSample) -> u64| samples.iter().map(value).max().unwrap_or(0);
+        let max_of = |value: fn(&RunSample) -> u64| samples.iter().map(value).max().unwrap_or(0);
         Self {
-            slowest_push: most(|sample| sample.push),
-            largest_lag: most(|sample| sample.lag),
-            resident: most(|sample| sample.resident),
-            disk: most(|sample| sample.disk),
+            slowest_push: max_of(|sample| sample.push),
+            largest_lag: max_of(|sample| sample.lag),
+            resident: max_of(|sample| sample.resident),
+            disk: max_of(|sample| sample.disk),
             descriptors: samples.iter().map(|sample| sample.descriptors).max().unwrap_or(0),
             ..Self::default()
         }
@@ -102,6 +102,7 @@ impl ChaosReport {
         fs::write(dir.join("timeline.svg"), timeline::draw(self)).with_context(failed)
     }
 
+    /// Prints the report as JSON, or as text: the verdict on each promise, the incidents, and statistics.
     pub(crate) fn print(&self, json: bool) -> Result<()> {
         if json {
             print(format_args!("{}", serde_json::to_string(self)?))?;
@@ -155,7 +156,9 @@ impl ChaosReport {
             let (service, ip, port) = &sighting.instance;
             lines.push(format!("Soon after, `roster explain {service} {ip}:{port}` said [noted by]:"));
             match &incident.explanation {
-                Some(told) => lines.extend(told.lines(incident.from).iter().map(|line| format!("  {line}"))),
+                Some(explanation) => {
+                    lines.extend(explanation.lines(incident.from).iter().map(|line| format!("  {line}")));
+                }
                 None => lines.push("  No node answered.".into()),
             }
         }

@@ -40,14 +40,18 @@ impl Sampler {
     pub(crate) async fn run(self, end: CancellationToken) {
         let mut ticks = interval(EVERY);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (mut answered, mut failed) = (0, 0);
+        let mut answered = 0;
+        let mut failed = 0;
         while end.run_until_cancelled(ticks.tick()).await.is_some() {
             let mut sample = RunSample { at: self.journal.seconds(), ..RunSample::default() };
             (sample.resident, sample.descriptors) = self.sizes();
             sample.disk = self.nodes.all.iter().map(|node| file_bytes(&node.data)).max().unwrap_or(0);
-            let (now_answered, now_failed) = (self.callers.answered.load(Relaxed), self.callers.failed.load(Relaxed));
-            (sample.answered, sample.failed) = (now_answered - answered, now_failed - failed);
-            (answered, failed) = (now_answered, now_failed);
+            let now_answered = self.callers.answered.load(Relaxed);
+            let now_failed = self.callers.failed.load(Relaxed);
+            sample.answered = now_answered - answered;
+            sample.failed = now_failed - failed;
+            answered = now_answered;
+            failed = now_failed;
             let now = self.journal.millis();
             sample.lag = self.watches.iter().filter_map(|watch| watch.lag(now)).max().unwrap_or(0);
             sample.push = std::mem::take(&mut *self.shared.slowest.lock());
@@ -59,11 +63,13 @@ impl Sampler {
             let ready = asked.collect::<tokio::task::JoinSet<bool>>().join_all().await;
             sample.ready = ready.into_iter().filter(|ready| *ready).count();
             self.journal.sample(sample);
-            self.judge(&sample);
+            self.check_limits(&sample);
         }
     }
 
-    fn judge(&self, sample: &RunSample) {
+    /// Records a violation for each resource limit that the sample exceeds, and for each node that has exited by
+    /// itself.
+    fn check_limits(&self, sample: &RunSample) {
         if sample.resident > RESIDENT {
             self.journal.violated(Promise::Bounded, format!("a node uses {} MiB of memory", sample.resident >> 20));
         }

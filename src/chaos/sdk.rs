@@ -1,5 +1,5 @@
-//! A client that behaves like the SDKs: it remembers its instances and subscriptions, and when its connection ends, it restores
-//! them at the next node.
+//! A client that behaves like the SDKs: it remembers its instances and subscriptions, and when its connection ends, it
+//! restores them at the next node.
 //!
 //! If a call fails, nobody knows whether the server did it. Then the client reconnects, which settles it.
 
@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::push_checker::{CheckedSubscriber, ConnectionChecker};
 use crate::{
-    client::{AGENT, CallCounters, CallError, ClientInstance, NacosClient, ServerEndpoint, ignore_pushes},
+    client::{AGENT, CallCounters, CallError, ClientInstance, JAVA_AGENT, NacosClient, ServerEndpoint, ignore_pushes},
     random::SeededRng,
 };
 
@@ -19,8 +19,8 @@ const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const LONGEST_PAUSE: Duration = Duration::from_secs(3);
 
 /// How long the Java SDK 2.5.1 stays at a silent node, as `tests/clients/faults` measures it.
-pub(crate) const JAVA_PATIENCE: Duration = Duration::from_secs(16);
-/// It looks for lost registrations at this interval.
+pub(crate) const JAVA_TIMEOUT: Duration = Duration::from_secs(16);
+/// The interval at which the Java SDK repeats lost registrations.
 const JAVA_REDO: Duration = Duration::from_secs(3);
 
 /// How a client recovers from the loss of its connection.
@@ -42,7 +42,7 @@ pub(crate) struct SdkState {
 pub(crate) struct ReconnectingClient {
     servers: Arc<Vec<ServerEndpoint>>,
     next: usize,
-    pub chance: SeededRng,
+    pub rng: SeededRng,
     tally: Arc<CallCounters>,
     watch: Option<Arc<CheckedSubscriber>>,
     client: Option<(NacosClient, Option<ConnectionChecker>)>,
@@ -61,7 +61,7 @@ impl ReconnectingClient {
         Self {
             servers,
             next: number,
-            chance: SeededRng::new(seed, number as u64),
+            rng: SeededRng::new(seed, number as u64),
             tally: Arc::default(),
             watch,
             client: None,
@@ -76,8 +76,8 @@ impl ReconnectingClient {
         self.client.as_ref().is_some_and(|(client, _)| client.is_connected())
     }
 
-    /// Connects and restores instances and subscriptions, with as many attempts as necessary. Returns false if `stop` came
-    /// first.
+    /// Connects and restores instances and subscriptions, with as many attempts as necessary. Returns false if `stop`
+    /// came first.
     pub(crate) async fn connected(&mut self, stop: &CancellationToken) -> bool {
         let mut pause = FIRST_PAUSE;
         while !self.is_connected() {
@@ -90,12 +90,13 @@ impl ReconnectingClient {
                 return true;
             }
             self.disconnect();
-            sleep(self.chance.around(pause)).await;
+            sleep(self.rng.around(pause)).await;
             pause = LONGEST_PAUSE.min(pause * 2);
         }
         true
     }
 
+    /// Makes one attempt to connect to the next node, and to restore all instances and subscriptions there.
     async fn connect(&mut self) -> Result<(), CallError> {
         self.next += 1;
         let node = self.next % self.servers.len();
@@ -103,11 +104,11 @@ impl ReconnectingClient {
         let on_push = connection.as_ref().map_or_else(ignore_pushes, ConnectionChecker::on_push);
         let agent = match self.behavior {
             ReconnectBehavior::Eager => AGENT,
-            ReconnectBehavior::Java => "Nacos-Java-Client:v2.5.1",
+            ReconnectBehavior::Java => JAVA_AGENT,
         };
         let client = NacosClient::connect_as(agent, &self.servers[node], self.tally.clone(), on_push).await?;
         if self.behavior == ReconnectBehavior::Java && self.connects > 0 {
-            sleep(JAVA_REDO.mul_f64(self.chance.below(100) as f64 / 100.0)).await;
+            sleep(JAVA_REDO.mul_f64(self.rng.below(100) as f64 / 100.0)).await;
         }
         for (service, instances) in &self.holds.published {
             client.publish(service, instances).await?;
@@ -128,6 +129,7 @@ impl ReconnectingClient {
     }
 
     /// Publishes instances, and remembers them even if the call fails. Returns whether the server acknowledged them.
+    /// After a failed call the client disconnects, and publishes them with its next connection.
     pub(crate) async fn publish(&mut self, service: &str, instances: Vec<ClientInstance>) -> bool {
         self.holds.published.insert(service.to_owned(), instances.clone());
         let Some((client, _)) = &self.client else { return false };
@@ -135,7 +137,8 @@ impl ReconnectingClient {
         self.settled(done.is_ok())
     }
 
-    /// Deregisters an instance. Returns whether the server acknowledged it.
+    /// Forgets this client's instances of a service, and deregisters them. False if it had none, is not connected, or
+    /// the call failed. After a failed call it disconnects.
     pub(crate) async fn deregister(&mut self, service: &str) -> bool {
         let Some(instances) = self.holds.published.remove(service) else { return false };
         let (Some((client, _)), Some(first)) = (&self.client, instances.first()) else { return false };
@@ -143,14 +146,16 @@ impl ReconnectingClient {
         self.settled(done.is_ok())
     }
 
-    /// Queries a service, to check the connection. Disconnects if there is no answer.
-    pub(crate) async fn look(&mut self) -> bool {
+    /// Queries the first subscribed service, and disconnects if that fails. Returns whether it succeeded, and false
+    /// without a connection or a subscription.
+    pub(crate) async fn check_connection(&mut self) -> bool {
         let (Some((client, _)), Some(service)) = (&self.client, self.holds.watched.first()) else { return false };
         let done = client.query(service).await;
         self.settled(done.is_ok())
     }
 
-    /// Disconnects after a failed call. Returns whether the call succeeded.
+    /// Returns `done`, and disconnects if it is false: the outcome of a failed call is unknown, and reconnecting
+    /// restores a known state.
     fn settled(&mut self, done: bool) -> bool {
         if !done {
             self.disconnect();

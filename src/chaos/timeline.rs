@@ -60,7 +60,8 @@ pub(crate) fn draw(report: &ChaosReport) -> String {
         curve(&mut body, top + row as f64 * (CURVE + GAP), one, &report.samples, x);
     }
     let kept = report.checks.iter().filter(|check| check.kept).count();
-    let (faults, all) = (report.faults.values().sum::<usize>(), report.checks.len());
+    let faults = report.faults.values().sum::<usize>();
+    let all = report.checks.len();
     let title = format!(
         "roster chaos {}: {} nodes, seed {}, {faults} faults, {kept} of {all} promises kept",
         report.result, report.nodes, report.seed
@@ -74,10 +75,13 @@ pub(crate) fn draw(report: &ChaosReport) -> String {
     )
 }
 
+/// Draws the row of one kind of fault at height `y`: a bar for each injection, gray if it had no effect. `x` converts
+/// seconds to pixels.
 fn bars(out: &mut String, y: f64, kind: FaultKind, injected: &[InjectedFault], x: impl Fn(f64) -> f64) {
     text(out, LEFT - 8.0, y + BAR - 4.0, "end", &name(&kind));
     for one in injected.iter().filter(|one| one.fault.kind == kind) {
-        let (from, until) = (x(one.from), x(one.until));
+        let from = x(one.from);
+        let until = x(one.until);
         let colour = match kind.group() {
             _ if one.evidence.is_none() => "#bbb",
             FaultGroup::Processes => "#c44",
@@ -94,18 +98,20 @@ fn bars(out: &mut String, y: f64, kind: FaultKind, injected: &[InjectedFault], x
     }
 }
 
+/// Draws one measurement as a line scaled to its maximum, with its top at `y`. `x` converts seconds to pixels.
 fn curve(out: &mut String, y: f64, curve: &Curve, samples: &[RunSample], x: impl Fn(f64) -> f64) {
-    let most = samples.iter().map(curve.value).fold(1.0, f64::max);
+    let max = samples.iter().map(curve.value).fold(1.0, f64::max);
     text(out, LEFT - 8.0, y + 22.0, "end", curve.title);
-    text(out, LEFT - 8.0, y + 37.0, "end", &format!("0 to {most:.0}"));
+    text(out, LEFT - 8.0, y + 37.0, "end", &format!("0 to {max:.0}"));
     let points = samples
         .iter()
-        .map(|sample| format!("{:.1},{:.1}", x(sample.at), y + CURVE - CURVE * (curve.value)(sample) / most));
+        .map(|sample| format!("{:.1},{:.1}", x(sample.at), y + CURVE - CURVE * (curve.value)(sample) / max));
     let points = points.collect::<Vec<_>>().join(" ");
     let _ = writeln!(out, r##"<line x1="{LEFT}" y1="{0:.1}" x2="{RIGHT}" y2="{0:.1}" stroke="#ddd"/>"##, y + CURVE);
     let _ = writeln!(out, r#"<polyline points="{points}" fill="none" stroke="{}" stroke-width="1.5"/>"#, curve.colour);
 }
 
+/// Appends an SVG text element with the escaped content `says`.
 fn text(out: &mut String, x: f64, y: f64, anchor: &str, says: &str) {
     let says = says.replace('&', "&amp;").replace('<', "&lt;");
     let _ = writeln!(out, r#"<text x="{x:.1}" y="{y:.1}" text-anchor="{anchor}">{says}</text>"#);

@@ -1,5 +1,5 @@
-//! The clients that use the cluster during the faults: clients that keep their instances, clients that register and deregister,
-//! clients with heartbeats, subscribers, and callers that write persistent instances.
+//! The clients that use the cluster during the faults: clients that keep their instances, clients that register and
+//! deregister, clients with heartbeats, subscribers, and callers that write persistent instances.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -22,7 +22,7 @@ use crate::{
     client::{ClientInstance, ListedInstance, ServerEndpoint, message::ListedMetadata},
     load_balancer::LoadBalancer,
     random::SeededRng,
-    sdk::{JAVA_PATIENCE, ReconnectBehavior},
+    sdk::{JAVA_TIMEOUT, ReconnectBehavior},
 };
 
 /// Number of clients that keep their instances, and of the services that each has an instance in.
@@ -37,7 +37,7 @@ const CALLERS: usize = 5;
 /// Callers that compete for one config.
 const APPENDERS: usize = 3;
 /// Timeout of a call.
-const PATIENCE: Duration = Duration::from_secs(3);
+const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 /// Mean pause between two actions of a client.
 const PAUSE: Duration = Duration::from_millis(800);
 /// How long the clients may take to register at the beginning.
@@ -62,7 +62,8 @@ pub(crate) struct ChaosWorkload {
 }
 
 impl ChaosWorkload {
-    /// Starts all clients, and waits until those that keep their instances have registered. Half of these have this `behavior`.
+    /// Starts all clients, and waits until those that keep their instances have registered. Half of these have this
+    /// `behavior`.
     pub(crate) async fn begin(
         nodes: &ChaosCluster,
         journal: &Arc<RunJournal>,
@@ -74,7 +75,7 @@ impl ChaosWorkload {
         let address = |main: &String| -> Result<ServerEndpoint> {
             let (host, port) = main.rsplit_once(':').context("host:port")?;
             let grpc = port.parse::<u16>()? + roster_model::GRPC_OFFSET;
-            Ok(ServerEndpoint { uri: format!("http://{host}:{grpc}"), timeout: PATIENCE, token: None })
+            Ok(ServerEndpoint { uri: format!("http://{host}:{grpc}"), timeout: CALL_TIMEOUT, token: None })
         };
         let mains: Vec<String> = nodes.all.iter().map(|node| node.main.clone()).collect();
         let servers = Arc::new(mains.iter().map(address).collect::<Result<Vec<_>>>()?);
@@ -90,7 +91,7 @@ impl ChaosWorkload {
             answered: 0.into(),
             failed: 0.into(),
         });
-        let patient = servers.iter().map(|node| ServerEndpoint { timeout: JAVA_PATIENCE, ..node.clone() });
+        let patient = servers.iter().map(|node| ServerEndpoint { timeout: JAVA_TIMEOUT, ..node.clone() });
         let load_balancer = Arc::new(LoadBalancer::start(patient).await?);
         let mut load = Self {
             shared,
@@ -118,6 +119,7 @@ impl ChaosWorkload {
         Ok(load)
     }
 
+    /// Starts a task for each client, subscriber and persistent caller. `mains` are the HTTP addresses of the nodes.
     fn spawn(&mut self, nodes: &ChaosCluster, mains: Vec<String>, seed: u64, behavior: ReconnectBehavior) {
         let mains = Arc::new(mains);
         for number in 0..STEADY {
@@ -145,23 +147,24 @@ impl ChaosWorkload {
             self.clients.spawn(subscribing(sdk, self.quiet.clone()).boxed());
         }
         for number in 0..CALLERS {
-            let chance = SeededRng::new(seed, 1_000 + number as u64);
-            self.calling.spawn(self.callers.clone().act(chance, self.quiet.clone()).boxed());
+            let rng = SeededRng::new(seed, 1_000 + number as u64);
+            self.calling.spawn(self.callers.clone().act(rng, self.quiet.clone()).boxed());
         }
         self.calling.spawn(self.callers.clone().close_eras(SeededRng::new(seed, 1_400), self.quiet.clone()).boxed());
         for number in 0..APPENDERS {
-            let chance = SeededRng::new(seed, 1_500 + number as u64);
-            self.calling.spawn(self.callers.clone().append(chance, self.quiet.clone()).boxed());
+            let rng = SeededRng::new(seed, 1_500 + number as u64);
+            self.calling.spawn(self.callers.clone().append(rng, self.quiet.clone()).boxed());
         }
     }
 
-    /// Stops all changes. Connected clients keep their instances, and these are returned as the expected state.
+    /// Stops all changes, and reconnects each client. Returns the lists that the cluster must now converge to, and the
+    /// clients, which the caller must keep alive during the checks.
     pub(crate) async fn quiet(&mut self) -> Result<(ExpectedLists, Vec<ReconnectingClient>)> {
         self.quiet.cancel();
         while let Some(ended) = self.calling.join_next().await {
             ended.context("a caller task panicked")?;
         }
-        let mut truth: ExpectedLists = services().into_iter().map(|service| (service, Vec::new())).collect();
+        let mut expected: ExpectedLists = services().into_iter().map(|service| (service, Vec::new())).collect();
         let mut held = Vec::new();
         let never = CancellationToken::new();
         while let Some(ended) = self.clients.join_next().await {
@@ -171,18 +174,20 @@ impl ChaosWorkload {
             let connected = tokio::time::timeout(BEGINNING, sdk.connected(&never)).await;
             connected.context("a client cannot connect, although all faults are repaired")?;
             for (service, instances) in &sdk.holds.published {
-                truth.entry(service.clone()).or_default().extend(instances.iter().map(ClientInstance::host));
+                expected.entry(service.clone()).or_default().extend(instances.iter().map(ClientInstance::host));
             }
         }
         let steady = self.shared.steady.lock();
         for place @ (service, ip, port) in &self.beats {
             let version = format_compact!("{}", steady.acknowledged.get(place).copied().unwrap_or_default());
             let host = ListedInstance { ip: ip.clone(), port: *port, metadata: ListedMetadata { version } };
-            truth.entry(service.to_string()).or_default().push(host);
+            expected.entry(service.to_string()).or_default().push(host);
         }
         drop(steady);
-        truth.values_mut().for_each(|hosts| hosts.sort_unstable());
-        Ok((truth, held))
+        for hosts in expected.values_mut() {
+            hosts.sort_unstable();
+        }
+        Ok((expected, held))
     }
 }
 
@@ -212,7 +217,8 @@ fn beat_service(number: usize) -> String {
     format!("chaos-beating-{}", number % 2)
 }
 
-/// Publishes new versions in its services, and never deregisters.
+/// Runs a client that keeps an instance in two services and updates their versions, until `quiet` is cancelled. Notes
+/// each acknowledged version for the push checker. Returns the client, so that its instances stay registered.
 async fn steady(
     mut sdk: ReconnectingClient,
     number: usize,
@@ -236,7 +242,7 @@ async fn steady(
         if !pause(&mut sdk, &quiet).await {
             break;
         }
-        let name = &names[sdk.chance.below(names.len())];
+        let name = &names[sdk.rng.below(names.len())];
         let instance = ClientInstance::new(number + 1, 8_000, shared.journal.millis());
         if sdk.publish(name, vec![instance.clone()]).await {
             note(name, &instance);
@@ -245,7 +251,8 @@ async fn steady(
     sdk
 }
 
-/// Registers, deregisters, disconnects and reconnects at random.
+/// Runs a client that registers, deregisters, disconnects and reconnects at random, until `quiet` is cancelled. Returns
+/// the client for the final checks.
 async fn churning(
     mut sdk: ReconnectingClient,
     number: usize,
@@ -253,9 +260,9 @@ async fn churning(
     quiet: CancellationToken,
 ) -> ReconnectingClient {
     while sdk.connected(&quiet).await && pause(&mut sdk, &quiet).await {
-        let service = churned_service(sdk.chance.below(SERVICES));
+        let service = churned_service(sdk.rng.below(SERVICES));
         let instance = |place: usize| ClientInstance::new(1_000 + number, 9_000 + place as u16, journal.millis());
-        match sdk.chance.below(20) {
+        match sdk.rng.below(20) {
             0..9 => drop(sdk.publish(&service, vec![instance(0)]).await),
             9..12 => drop(sdk.publish(&service, (0..4).map(instance).collect()).await),
             12..18 => drop(sdk.deregister(&service).await),
@@ -269,17 +276,18 @@ async fn churning(
     sdk
 }
 
-/// Keeps its subscriptions. It queries now and then to notice a node that does not answer any more.
+/// Runs a subscriber until `quiet` is cancelled, and returns it for the final checks. It queries now and then to notice
+/// a node that no longer answers, and then reconnects.
 async fn subscribing(mut sdk: ReconnectingClient, quiet: CancellationToken) -> ReconnectingClient {
     while sdk.connected(&quiet).await && pause(&mut sdk, &quiet).await {
-        sdk.look().await;
+        sdk.check_connection().await;
     }
     sdk
 }
 
-/// Waits before the next action. Returns whether the client goes on.
+/// Sleeps for a random time before a client's next action. False if `quiet` is cancelled by then.
 async fn pause(sdk: &mut ReconnectingClient, quiet: &CancellationToken) -> bool {
-    sleep(sdk.chance.around(PAUSE)).await;
+    sleep(sdk.rng.around(PAUSE)).await;
     !quiet.is_cancelled()
 }
 

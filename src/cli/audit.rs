@@ -22,7 +22,7 @@ pub(super) struct AuditArgs {
     /// Only changes by this user.
     #[arg(long, default_value = "")]
     user: String,
-    /// Only this operation, such as updateInstance. docs/security.md lists them.
+    /// Only this operation, such as updateInstance. docs/reference/permissions.md lists them.
     #[arg(long, default_value = "")]
     operation: String,
     /// Only changes within this time.
@@ -35,6 +35,7 @@ pub(super) struct AuditArgs {
     target: ApiArgs,
 }
 
+/// Runs `roster audit`: prints the matching entries of the audit trails of all nodes.
 pub(super) async fn run(args: AuditArgs) -> anyhow::Result<ExitCode> {
     let within = args.since.as_millis().to_string();
     let of = match (args.service.as_str(), args.data_id.as_str()) {
@@ -58,8 +59,8 @@ pub(super) async fn run(args: AuditArgs) -> anyhow::Result<ExitCode> {
     let mut table = table(&["TIME", "USER", "FROM", "OPERATION", "FOR", "STATUS", "CHANGE"]);
     for entry in items(&answer["changes"]) {
         let entry = AuditEntry::deserialize(entry)?;
-        let (change, AuditEntry { at, user, from, operation, target, status, .. }) =
-            (entry.summary(Language::English), entry);
+        let change = entry.summary(Language::English);
+        let AuditEntry { at, user, from, operation, target, status, .. } = entry;
         let cells = [
             &moment(at),
             &*user.unwrap_or_default(),

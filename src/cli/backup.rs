@@ -34,7 +34,7 @@ pub(super) struct RestoreNamespaceArgs {
     target: ApiArgs,
 }
 
-/// Decodes the whole file, as a restore would.
+/// Verifies a backup by decoding the whole file, as a restore would, and prints what it contains.
 pub(super) fn check(file: &Path) -> anyhow::Result<()> {
     let (state, meta) = read_snapshot(file)?;
     let last = meta.last_log_id.map_or(0, |last| last.index);
@@ -46,6 +46,8 @@ pub(super) fn check(file: &Path) -> anyhow::Result<()> {
     print(format_args!("{}", BackupContents::of(&state)))
 }
 
+/// Sends the values of one namespace from a backup to a running cluster, in batches. Without `--apply` the node only
+/// reports what would change. The exit code is a failure if any value has failed.
 pub(super) async fn restore_namespace(args: RestoreNamespaceArgs) -> anyhow::Result<ExitCode> {
     let RestoreNamespaceArgs { file, namespace, apply, target } = args;
     let (state, _) = read_snapshot(&file)?;
@@ -60,7 +62,8 @@ pub(super) async fn restore_namespace(args: RestoreNamespaceArgs) -> anyhow::Res
     let mut results: Vec<RestoredValue> = Vec::new();
     let mut values = values.into_iter().peekable();
     while values.peek().is_some() {
-        let (mut some, mut bytes) = (Vec::new(), 0);
+        let mut some = Vec::new();
+        let mut bytes = 0;
         while let Some(value) = values.next_if(|_| bytes < REQUEST_BYTES) {
             bytes += encode(&value).len();
             some.push(value);
@@ -78,6 +81,7 @@ pub(super) async fn restore_namespace(args: RestoreNamespaceArgs) -> anyhow::Res
     Ok(if results.iter().any(|one| one.error.is_some()) { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
 
+/// Formats the result of a restore, or of its preview: a line for each value that differs, and a summary.
 fn describe(results: &[RestoredValue], applied: bool) -> String {
     let mut lines = Vec::new();
     for RestoredValue { name, action, error } in results {
@@ -88,7 +92,8 @@ fn describe(results: &[RestoredValue], applied: bool) -> String {
             (None, RestoreAction::Keep) => continue,
         }));
     }
-    let (different, failed) = (lines.len(), results.iter().filter(|one| one.error.is_some()).count());
+    let different = lines.len();
+    let failed = results.iter().filter(|one| one.error.is_some()).count();
     let all = results.len();
     lines.push(if applied {
         format!("restored {} of {all} values; {failed} failed, and the others were the same", different - failed)

@@ -87,6 +87,8 @@ struct PlannedFile {
     readers: FileAccess,
 }
 
+/// Runs `roster cert`: creates a key and a certificate for each node or client, and a CA if needed. Writes nothing if
+/// any of the new files exists.
 pub(super) async fn run(args: CertArgs) -> anyhow::Result<ExitCode> {
     let mut files = Vec::new();
     let authority = authority(&args.dir, &mut files)?;
@@ -114,7 +116,7 @@ pub(super) async fn run(args: CertArgs) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// The CA in this directory. If there is none, its files are added to `files`.
+/// Loads the CA from `dir`. If there is none, generates a CA and adds its files to `files`.
 fn authority(dir: &Path, files: &mut Vec<PlannedFile>) -> anyhow::Result<CertificateAuthority> {
     let [certificate, key] = ["ca.pem", "ca.key"].map(|name| dir.join(name));
     let read = |path: &Path| durable::read(path).with_context(|| format!("cannot read {}", path.display()));
@@ -139,7 +141,8 @@ fn authority(dir: &Path, files: &mut Vec<PlannedFile>) -> anyhow::Result<Certifi
     }
 }
 
-/// The CA with this key. The name only depends on the key, because the certificates that the CA creates later need the same name.
+/// The parameters of the CA certificate for this key. Its name depends only on the key, so that later runs sign with
+/// the same issuer name.
 fn ca(key: &KeyPair) -> CertificateParams {
     let mut ca = valid_for(CA_VALIDITY);
     let id: String = ca.key_identifier(key).iter().take(4).map(|byte| format!("{byte:02x}")).collect();
@@ -149,7 +152,8 @@ fn ca(key: &KeyPair) -> CertificateParams {
     ca
 }
 
-/// A certificate for a node, which uses it as a server for clients, and on both ends of connections between nodes.
+/// The parameters of a node's certificate, which it uses as a server for clients, and on both ends of connections
+/// between nodes. Besides `names` it covers localhost, and the name that all nodes share.
 fn node(names: &NodeNames) -> anyhow::Result<CertificateParams> {
     let all: BTreeSet<&str> = names.0.iter().map(String::as_str).chain(LOCAL_NAMES).chain([NODE_NAME]).collect();
     let all: Vec<String> = all.into_iter().map(str::to_owned).collect();
@@ -168,6 +172,7 @@ fn client(names: &NodeNames) -> CertificateParams {
     client
 }
 
+/// Signs a certificate for `key` with the CA, and verifies that somebody who trusts the CA would accept it.
 fn certificate(
     mut params: CertificateParams,
     key: &KeyPair,
@@ -186,15 +191,18 @@ fn certificate(
 fn check(created: &Certificate, ca: &CertificateDer<'_>) -> Result<(), webpki::Error> {
     let anchors = [webpki::anchor_from_trusted_cert(ca)?];
     let created = webpki::EndEntityCert::try_from(created.der())?;
-    let (all, usage) = (webpki::ALL_VERIFICATION_ALGS, webpki::KeyUsage::client_auth());
+    let all = webpki::ALL_VERIFICATION_ALGS;
+    let usage = webpki::KeyUsage::client_auth();
     created.verify_for_usage(all, &anchors, &[], UnixTime::now(), usage, None, None).map(|_| ())
 }
 
+/// Parameters of a certificate without a name that expires after `validity`. It is backdated to allow for wrong clocks.
 fn valid_for(validity: Duration) -> CertificateParams {
     #[expect(clippy::disallowed_methods, reason = "there is no node, so there is no clock of a node")]
     let now = SystemTime::now();
     let mut params = CertificateParams::default();
     params.distinguished_name = rcgen::DistinguishedName::new();
-    (params.not_before, params.not_after) = ((now - BACKDATED).into(), (now + validity).into());
+    params.not_before = (now - BACKDATED).into();
+    params.not_after = (now + validity).into();
     params
 }

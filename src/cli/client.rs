@@ -24,7 +24,7 @@ use crate::{
 /// Timeout for reads.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for changes. It is longer than the default `http_timeout` of a node, so the node's own error arrives first.
-const CHANGING: Duration = Duration::from_secs(35);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(35);
 /// Timeout for changes of the cluster and for backups. It is longer than the node's own timeout for them.
 pub(super) const OPERATION: Duration = OPERATION_REQUEST_TIMEOUT.saturating_add(Duration::from_secs(5));
 /// Timeout for health probes.
@@ -38,12 +38,12 @@ impl ApiArgs {
 
     /// Sends a change to `path` of the native API.
     pub(super) async fn post(&self, path: &str, body: &Value) -> anyhow::Result<Value> {
-        self.call(CHANGING, Method::POST, path, &[], Some(body)).await
+        self.call(CHANGE_TIMEOUT, Method::POST, path, &[], Some(body)).await
     }
 
     /// Removes something at `path` of the native API.
     pub(super) async fn delete(&self, path: &str, query: &[(&str, &str)]) -> anyhow::Result<Value> {
-        self.call(CHANGING, Method::DELETE, path, query, None).await
+        self.call(CHANGE_TIMEOUT, Method::DELETE, path, query, None).await
     }
 
     /// Sends a request to `path` of the native API and returns the JSON of the response.
@@ -87,7 +87,7 @@ pub(super) async fn call_nacos(
     params: &[(&str, &str)],
 ) -> anyhow::Result<Value> {
     // The form and not the path, because paths are often logged.
-    nacos_data(exchange(CHANGING, server, server.request(method, path)?.form(params)).await?)
+    nacos_data(exchange(CHANGE_TIMEOUT, server, server.request(method, path)?.form(params)).await?)
 }
 
 /// Sends a file to `path` of the v3 API of Nacos. Returns its data.
@@ -101,13 +101,15 @@ pub(super) async fn upload(
     nacos_data(exchange(BATCH_TIMEOUT, server, server.request(Method::POST, path)?.query(query).multipart(form)).await?)
 }
 
-/// The data in a response of the v3 API of Nacos. Some of its errors have the status 200.
+/// Extracts `data` from a response of the v3 API of Nacos. Fails for an error status, and for a `code` other than 0,
+/// because some errors have status 200.
 fn nacos_data((status, body): (StatusCode, Bytes)) -> anyhow::Result<Value> {
     let mut answer: Value = serde_json::from_slice(&body).unwrap_or_default();
     let is_done = status.is_success() && answer["code"].as_u64().is_none_or(|code| code == 0);
     if is_done { Ok(answer["data"].take()) } else { Err(refused(status, &body)) }
 }
 
+/// Builds the error for a failed response from the node's message, with advice if authentication is the cause.
 fn refused(status: StatusCode, body: &[u8]) -> anyhow::Error {
     let answer: Value = serde_json::from_slice(body).unwrap_or_default();
     match answer["data"].as_str().or(answer["message"].as_str()) {
@@ -122,7 +124,8 @@ fn refused(status: StatusCode, body: &[u8]) -> anyhow::Error {
     }
 }
 
-/// What to do about a refused login. The node's own text is for applications, which have other settings.
+/// Rewrites a node's authentication or authorization error with advice about `ROSTER_LOGIN`, because the node's own
+/// text is meant for applications. `None` for other errors.
 fn login_remedy(why: &str) -> Option<String> {
     let (refusal, _) = why.split_once('!')?;
     Some(match (refusal, login_of_commands()) {
@@ -146,13 +149,13 @@ fn unreachable(server: &NodeAddress, error: reqwest::Error) -> anyhow::Error {
     error.context(format!("cannot reach a node at {server}{remedy}"))
 }
 
-/// An `io::Error` does not name the error that it wraps as its source.
+/// Finds the TLS error in `error`. Looks inside an `io::Error`, whose `source` skips the error that it wraps.
 fn tls_error<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a rustls::Error> {
     error.downcast_ref().or_else(|| tls_error(error.downcast_ref::<io::Error>()?.get_ref()?))
 }
 
-/// Downloads `path` of the node at `server` to a new file and returns its length in bytes. If the download fails, no file is
-/// left.
+/// Downloads `path` of the node at `server` to a new file and returns its length in bytes. If the download fails, no
+/// file is left. Only the owner may read the file. Prints the node's warning if a backup may be outdated.
 pub(super) async fn download(
     server: &NodeAddress,
     path: &str,
@@ -184,7 +187,8 @@ pub(super) async fn download(
     Ok(length)
 }
 
-/// Asks the node at `server` for a health probe: `liveness` or `readiness`.
+/// Calls the health probe `liveness` or `readiness` of a node, and returns whether it passes. An unreachable node and a
+/// 4xx status are errors.
 pub(super) async fn probe(server: &NodeAddress, probe: &str) -> anyhow::Result<bool> {
     // Nodes serve this path without a context path too, so the command need not know the context path.
     let request = server.request(Method::GET, &format!("/v2/console/health/{probe}"))?;
@@ -192,6 +196,7 @@ pub(super) async fn probe(server: &NodeAddress, probe: &str) -> anyhow::Result<b
     if status.is_client_error() { Err(refused(status, &body)) } else { Ok(status.is_success()) }
 }
 
+/// Sends a request, and returns status and body. If a change times out, the error warns that it may still take effect.
 async fn exchange(
     timeout: Duration,
     server: &NodeAddress,

@@ -105,11 +105,16 @@ pub(super) struct StoppedNodeArgs {
     advertise: HostPort,
 }
 
+/// Runs a subcommand of `roster cluster`. `check-backup`, `restore` and `recover` work on local files, and the others
+/// call a node.
 pub(super) async fn run(command: ClusterCommand) -> anyhow::Result<ExitCode> {
     match command {
         ClusterCommand::Status { target } => {
             let cluster = target.get("/cluster", &[]).await?;
-            target.report(&cluster, &format!("{}\n\n{}", shown(&cluster), group(&cluster["raft"])))?;
+            target.report(
+                &cluster,
+                &format!("{}\n\n{}", format_members(&cluster), format_raft_status(&cluster["raft"])),
+            )?;
         }
         ClusterCommand::Join { address, target } => {
             let body = json!({"address": address.to_string()});
@@ -138,7 +143,8 @@ pub(super) async fn run(command: ClusterCommand) -> anyhow::Result<ExitCode> {
             print(format_args!("the node writes a snapshot"))?;
         }
         ClusterCommand::Backup { file, target } => {
-            let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+            let mut interrupt = signal(SignalKind::interrupt())?;
+            let mut terminate = signal(SignalKind::terminate())?;
             let bytes = tokio::select! {
                 bytes = download(&target.server, "/roster/v1/cluster/backup", &[], &file) => bytes?,
                 // The unfinished file is removed.
@@ -164,6 +170,8 @@ pub(super) async fn run(command: ClusterCommand) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
+/// Asks the cluster to even out its client connections, and prints the counts before and after. Fails if they are still
+/// uneven.
 async fn rebalance(target: &ApiArgs) -> anyhow::Result<()> {
     let answer = target.call(OPERATION, Method::POST, "/cluster/rebalance", &[], Some(&json!({}))).await?;
     let RebalanceReport { balanced, before, after } = serde_json::from_value(answer.clone())?;
@@ -193,7 +201,7 @@ async fn change(
 }
 
 /// The state of the Raft group as text.
-fn group(raft: &Value) -> String {
+fn format_raft_status(raft: &Value) -> String {
     if raft["part"] != "member" {
         return format!("persistent instances: {} ({})", text(raft, "part"), text(raft, "why"));
     }
@@ -225,7 +233,8 @@ fn group(raft: &Value) -> String {
     format!("{out}\n{voters}{problems}")
 }
 
-fn shown(cluster: &Value) -> String {
+/// The table of `roster cluster status`: the node that was asked, and the other members as it sees them.
+fn format_members(cluster: &Value) -> String {
     let node = &cluster["node"];
     let mut table =
         table(&["ADDRESS", "STATE", "PHASE", "ID", "LINK", "HEARD", "OWNS", "BEHIND", "HAS OURS", "WE HAVE", "CLOCK"]);
@@ -249,16 +258,17 @@ fn shown(cluster: &Value) -> String {
     table.to_string()
 }
 
+/// A string in a JSON object, or `unknown` if it is missing.
 fn text(of: &Value, key: &str) -> String {
     of[key].as_str().unwrap_or("unknown").to_owned()
 }
 
-/// The first characters of a node id, which are enough to tell nodes apart.
+/// The first 8 characters of the field `id` in the JSON object of a node. They are enough to tell nodes apart.
 fn short_id(of: &Value) -> String {
     text(of, "id").chars().take(8).collect()
 }
 
-/// Formats a number of milliseconds as a time ago.
+/// Formats a JSON number of milliseconds as in `1.5 s ago`, and null as `never`.
 fn ago(millis: &Value) -> String {
     match millis.as_u64() {
         None => "never".to_owned(),
@@ -279,7 +289,7 @@ mod tests {
             "members": [{"address": "n2:1", "id": null, "state": "down", "phase": "loading", "skewed": true, "linked": false,
                 "heard": 2_140, "owns": 3, "behind": 2, "verified": 120_500, "hasAll": null}],
         });
-        let shown = shown(&cluster);
+        let shown = format_members(&cluster);
         let rows: Vec<String> =
             shown.lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ")).collect();
         assert_eq!(rows[1], "n1:1 this node serving a");

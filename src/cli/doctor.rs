@@ -19,6 +19,7 @@ pub(super) struct DoctorArgs {
     target: ApiArgs,
 }
 
+/// Runs `roster doctor`: prints the findings of all nodes with advice. The exit code is 1 if a finding is serious.
 pub(super) async fn run(args: DoctorArgs) -> anyhow::Result<ExitCode> {
     let answer = args.target.call(TIMEOUT, Method::GET, "/doctor", &[], None).await?;
     let findings = items(&answer["findings"]);

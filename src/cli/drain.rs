@@ -10,8 +10,9 @@ use serde_json::{Value, json};
 
 use crate::{ApiArgs, ServiceGroup, items, table, text, texts};
 
-/// How much longer than its timeout and its grace period a drain may take: the change itself needs a majority of the nodes.
-const MORE: Duration = Duration::from_secs(20);
+/// How much longer than its timeout and its grace period a drain may take: the change itself needs a majority of the
+/// nodes.
+const TIMEOUT_MARGIN: Duration = Duration::from_secs(20);
 
 #[derive(Args)]
 pub(super) struct DrainArgs {
@@ -34,6 +35,7 @@ pub(super) struct DrainArgs {
     target: ApiArgs,
 }
 
+/// Runs `roster instance drain`. The node does the waiting. The exit code is 1 if clients may still use the instance.
 pub(super) async fn run(args: DrainArgs) -> anyhow::Result<ExitCode> {
     let DrainArgs { service, address, timeout, grace, undo, place, target } = args;
     let body = json!({
@@ -47,7 +49,7 @@ pub(super) async fn run(args: DrainArgs) -> anyhow::Result<ExitCode> {
         "undo": undo,
     });
     let path = "/instances/drain";
-    let longest = timeout.saturating_add(grace).saturating_add(MORE);
+    let longest = timeout.saturating_add(grace).saturating_add(TIMEOUT_MARGIN);
     let result = target.call(longest, Method::POST, path, &[], Some(&body)).await?;
     let is_drained = result["drained"] == true;
     if target.json {
@@ -62,17 +64,23 @@ pub(super) async fn run(args: DrainArgs) -> anyhow::Result<ExitCode> {
     Ok(if is_drained || undo { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
+/// Prints the outcome of a drain. If it is incomplete, names the clients and nodes that have not confirmed it.
 fn report(service: &str, address: &HostPort, result: &Value, is_drained: bool) -> anyhow::Result<()> {
-    let (silent, down) = (texts(&result["silentNodes"]), texts(&result["downNodes"]));
+    let silent = texts(&result["silentNodes"]);
+    let down = texts(&result["downNodes"]);
     if !down.is_empty() {
         print(format_args!("these nodes are down, and their clients get new lists from other nodes: {down}"))?;
     }
-    let (unseen, mut here) = (texts(&result["unseenOrigins"]), "");
+    let unseen = texts(&result["unseenOrigins"]);
+    let mut here = "";
     if !unseen.is_empty() {
         print(format_args!(
             "this cluster cannot see the subscribers of {unseen}; they may use the instance for longer"
         ))?;
         here = " of this cluster";
+    }
+    if let Some(warning) = result["warning"].as_str() {
+        print(format_args!("{warning}"))?;
     }
     let seconds = result["millis"].as_u64().unwrap_or_default() as f64 / 1_000.0;
     if is_drained {

@@ -39,6 +39,7 @@ struct ExplainSubject<'a> {
 }
 
 impl<'a> ExplainSubject<'a> {
+    /// Interprets the arguments: none, a service, an address, or a service and an address.
     fn parse(what: &'a [String]) -> anyhow::Result<Self> {
         match what {
             [service, address] => match Self::address(address) {
@@ -51,6 +52,7 @@ impl<'a> ExplainSubject<'a> {
         }
     }
 
+    /// Parses `IP` or `HOST:PORT`. None for anything else, such as the name of a service.
     fn address(text: &str) -> Option<Self> {
         if let Ok(ip) = text.trim_matches(['[', ']']).parse::<IpAddr>() {
             return Some(Self { service: None, host: ip.to_string(), port: None });
@@ -60,9 +62,11 @@ impl<'a> ExplainSubject<'a> {
     }
 }
 
+/// Runs `roster explain`: prints the cluster's explanation, and the recorded events behind it.
 pub(super) async fn run(args: ExplainArgs) -> anyhow::Result<ExitCode> {
     let ExplainSubject { service, host, port } = ExplainSubject::parse(&args.what)?;
-    let (port, within) = (port.map(|port| port.to_string()), args.since.as_millis().to_string());
+    let port = port.map(|port| port.to_string());
+    let within = args.since.as_millis().to_string();
     let query = [
         ("namespace", args.place.namespace.as_str()),
         ("group", &args.place.group),
@@ -96,7 +100,7 @@ pub(super) async fn run(args: ExplainArgs) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// An event with its time, and with its instance if there are several.
+/// Formats an event with its time in UTC, and with its service and address if `is_named`.
 fn line(event: &Value, is_named: bool) -> String {
     let at = std::time::UNIX_EPOCH + Duration::from_millis(event["at"].as_u64().unwrap_or_default());
     let at = humantime::format_rfc3339_millis(at).to_string().replace('T', " ").replace('Z', "");

@@ -27,6 +27,7 @@ pub(super) struct HealthArgs {
     target: ApiArgs,
 }
 
+/// Runs `roster health`: probes the node until it passes, and fails when `--wait` is over.
 #[expect(clippy::disallowed_methods, reason = "the command waits in real time")]
 pub(super) async fn run(args: HealthArgs) -> anyhow::Result<ExitCode> {
     let (path, well) = if args.ready { ("readiness", "ready") } else { ("liveness", "alive") };

@@ -19,8 +19,10 @@ fn dependency_name(one: &Value) -> String {
     if one["service"].is_null() { text(one, "app") } else { service_name(&one["service"]) }
 }
 
+/// Runs `roster service losses`: prints each incident, with the services that lost instances and their callers.
 pub(super) async fn losses(target: &ApiArgs) -> anyhow::Result<ExitCode> {
-    let (answer, mut lines) = (target.get("/losses", &[]).await?, Vec::new());
+    let answer = target.get("/losses", &[]).await?;
+    let mut lines = Vec::new();
     for incident in items(&answer["incidents"]) {
         lines.push(text(incident, "text"));
         for one in items(&incident["services"]) {
@@ -42,6 +44,7 @@ pub(super) async fn losses(target: &ApiArgs) -> anyhow::Result<ExitCode> {
     target.report(&answer, &lines.join("\n"))
 }
 
+/// Runs `roster service dependencies`: prints the callers and callees of a service, as its subscriptions show them.
 pub(super) async fn dependencies(service: &str, place: &ServiceGroup, target: &ApiArgs) -> anyhow::Result<ExitCode> {
     let query = [("service", service), ("group", &place.group), ("namespace", &place.namespace)];
     let answer = target.get("/services/dependencies", &query).await?;

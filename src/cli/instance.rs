@@ -124,11 +124,13 @@ pub(super) struct DeregisterArgs {
     target: ApiArgs,
 }
 
+/// Parses the `key=value` of `--metadata`.
 fn label(text: &str) -> Result<(String, String), String> {
     let (key, value) = text.split_once('=').ok_or("write metadata as key=value")?;
     Ok((key.to_owned(), value.to_owned()))
 }
 
+/// Runs a subcommand of `roster instance`.
 pub(super) async fn run(command: InstanceCommand) -> anyhow::Result<ExitCode> {
     match command {
         InstanceCommand::List(args) => list(args).await,
@@ -146,6 +148,7 @@ pub(super) async fn run(command: InstanceCommand) -> anyhow::Result<ExitCode> {
     }
 }
 
+/// Prints the instances of a service: unhealthy instances first, and then by address.
 async fn list(ListArgs { service, clusters, healthy, place, target }: ListArgs) -> anyhow::Result<ExitCode> {
     let query = [
         ("service", service.as_str()),
@@ -184,12 +187,13 @@ async fn list(ListArgs { service, clusters, healthy, place, target }: ListArgs) 
     target.report(&info, &table.to_string())
 }
 
+/// Prints the unhealthy instances of all services in a namespace, or in all namespaces for `*`.
 async fn unhealthy(namespace: &str, target: &ApiArgs) -> anyhow::Result<ExitCode> {
     let (found, _) = service::find(&[("namespace", namespace), ("unhealthy", "true")], usize::MAX, target).await?;
     let mut table = table(&["NAMESPACE", "GROUP", "SERVICE", "ADDRESS", "CLUSTER"]);
     for service in &found {
-        let (names, named) =
-            (["namespace", "group", "name"].map(|name| text(service, name)), items(&service["unhealthy"]));
+        let names = ["namespace", "group", "name"].map(|name| text(service, name));
+        let named = items(&service["unhealthy"]);
         for one in named {
             table.add_row([&names[..], &[address(&text(one, "ip"), &one["port"]), text(one, "cluster")]].concat());
         }
@@ -201,7 +205,8 @@ async fn unhealthy(namespace: &str, target: &ApiArgs) -> anyhow::Result<ExitCode
     target.report(&found.into(), &table.to_string())
 }
 
-/// Changes an instance with one member of the request.
+/// Sends an operator's override for an instance, and prints the values before and after. `name` is the field of the
+/// request: `weight`, `enabled`, or `undo` to remove both overrides.
 async fn change(args: OverrideArgs, name: &str, value: Value) -> anyhow::Result<ExitCode> {
     let OverrideArgs { service, address, cluster, place, target } = args;
     let body = json!({
@@ -214,6 +219,7 @@ async fn change(args: OverrideArgs, name: &str, value: Value) -> anyhow::Result<
     target.report(&answer, &format!("{address} of {service}: {}", shown.collect::<Vec<_>>().join("; ")))
 }
 
+/// Registers an instance that needs no heartbeats, through the native API.
 async fn register(args: RegisterArgs) -> anyhow::Result<ExitCode> {
     let metadata: Map<String, Value> = args.metadata.into_iter().map(|(key, value)| (key, value.into())).collect();
     let body = json!({
@@ -231,6 +237,7 @@ async fn register(args: RegisterArgs) -> anyhow::Result<ExitCode> {
     args.target.report(&answer, &format!("registered {}:{} for {}", args.address.ip, args.address.port, args.service))
 }
 
+/// Deregisters a persistent or manually registered instance. If there is none, says so and still succeeds.
 async fn deregister(
     DeregisterArgs { service, address, persistent, place, target }: DeregisterArgs,
 ) -> anyhow::Result<ExitCode> {
@@ -245,13 +252,15 @@ async fn deregister(
     ];
     let answer = target.delete("/instances", &query).await?;
     let address = format!("{}:{port}", address.ip);
-    let done = match answer["deregistered"] == true {
-        true => format!("deregistered {address} from {service}"),
-        false if persistent => format!("nothing to do: {service} has no persistent instance {address}"),
-        false => format!(
+    let done = if answer["deregistered"] == true {
+        format!("deregistered {address} from {service}")
+    } else if persistent {
+        format!("nothing to do: {service} has no persistent instance {address}")
+    } else {
+        format!(
             "nothing to do: {address} was not registered for {service} with `roster instance register`; the instance of \
              a connected client stays until the client deregisters it or disconnects"
-        ),
+        )
     };
     target.report(&answer, &done)
 }

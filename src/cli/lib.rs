@@ -1,8 +1,15 @@
-//! The commands of `roster` for operators and developers, one file for each. `src/main.rs` adds `server`, `chaos` and `bench`.
+//! The commands of `roster` for operators and developers, one file for each. `src/main.rs` adds `server`, `chaos` and
+//! `bench`.
+//!
+//! Take `roster instance list orders`. clap parses it into an [`OperatorCommand`], and [`run`] hands that to
+//! `instance.rs`, which builds the query. `node_address.rs` adds the address from `--server`, TLS, and the credentials
+//! from `ROSTER_LOGIN`. `client.rs` sends `GET /roster/v1/instances`, and turns a refusal or a timeout into an error
+//! for the operator. The command prints the response as a table with control characters escaped, or as JSON with
+//! `--json`, and returns the exit code.
 //!
 //! - `dev/` runs a cluster on this machine.
-//! - `service.rs`, `instance.rs`, `config.rs`, `cluster.rs`, `users.rs` and most others call the native API of a running node
-//!   through `client.rs`, and print the response as a table or as JSON.
+//! - `service.rs`, `instance.rs`, `config/`, `cluster.rs`, `users.rs` and most others call the native API of a running
+//!   node through `client.rs`, and print the response as a table or as JSON.
 //! - `cert.rs` and `xds.rs` need no node.
 //!
 //! Start at [`OperatorCommand`]. Its doc comments, and those of the arguments, are the help texts.
@@ -121,6 +128,7 @@ pub fn run(command: OperatorCommand) -> LocalBoxFuture<'static, anyhow::Result<E
     Box::pin(execute(command))
 }
 
+/// Dispatches a command to its module.
 async fn execute(command: OperatorCommand) -> anyhow::Result<ExitCode> {
     match command {
         OperatorCommand::Dev(args) => dev::run(args).await,
@@ -142,8 +150,8 @@ async fn execute(command: OperatorCommand) -> anyhow::Result<ExitCode> {
     }
 }
 
-/// Escapes control characters. Clients choose names and metadata, and control characters in them could clear the terminal or
-/// hide text.
+/// Escapes control characters. Clients choose names and metadata, and control characters in them could clear the
+/// terminal or hide text.
 fn printable(text: &str) -> String {
     let escaped = |c: char| if c.is_control() { c.escape_default().to_string() } else { c.to_string() };
     text.chars().map(escaped).collect()
@@ -154,7 +162,7 @@ fn text(of: &Value, key: &str) -> String {
     printable(of[key].as_str().unwrap_or_default())
 }
 
-/// The elements of a JSON list.
+/// The elements of a JSON array. Empty for any other value.
 fn items(list: &Value) -> &[Value] {
     list.as_array().map_or(&[], Vec::as_slice)
 }
@@ -164,13 +172,13 @@ fn texts(list: &Value) -> String {
     items(list).iter().filter_map(Value::as_str).map(printable).collect::<Vec<_>>().join(", ")
 }
 
-/// An address in a JSON answer.
+/// Formats an IP and a port from a JSON response as `host:port`, safe to print.
 fn address(ip: &str, port: &Value) -> String {
     let port = port.as_u64().and_then(|port| port.try_into().ok()).unwrap_or_default();
     printable(&HostPort { host: ip.into(), port }.to_string())
 }
 
-/// Names the nodes whose part is missing in an answer for the whole cluster.
+/// Warns on standard error if a response for the whole cluster is incomplete, and names the silent and down nodes.
 fn say_missing(answer: &Value) {
     for (nodes, why) in [("silentNodes", "did not answer"), ("downNodes", "are down")] {
         let nodes = texts(&answer[nodes]);

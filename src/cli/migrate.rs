@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep};
 use crate::{
     ApiArgs,
     client::OPERATION,
-    origins::{RemoteArgs, describe, listing, millis},
+    origins::{FULL_READ, RemoteArgs, WaiverArgs, describe, listing, millis},
     printable, text,
 };
 
@@ -26,8 +26,13 @@ pub(super) enum MigrateCommand {
     /// Show what a Nacos has, and what cannot move. Changes nothing.
     Check(MigrationArgs),
     /// Copy everything, and then keep both sides equal. Run it again to continue, or to replace the settings.
-    Start(MigrationArgs),
-    /// Show the delay, the differences, and the clients that are still on Nacos.
+    Start {
+        #[command(flatten)]
+        args: MigrationArgs,
+        #[command(flatten)]
+        waiver: WaiverArgs,
+    },
+    /// Show the delay, the differences, the clients that are still on Nacos, and what blocks the next steps.
     Status(ApiArgs),
     /// From now on configs are changed in Roster, and copied to Nacos.
     SwitchConfig {
@@ -37,9 +42,9 @@ pub(super) enum MigrateCommand {
         #[command(flatten)]
         step: MigrationStepArgs,
     },
-    /// End the migration. Refuses while clients remain on Nacos.
+    /// End the migration. Refuses while clients remain on Nacos, or Roster lacks some of its data.
     Finish(MigrationStepArgs),
-    /// Go back to Nacos. Refuses while Nacos would lose instances or changes of configs. What was copied stays in Roster.
+    /// Go back to Nacos. Refuses while callers would lose instances, or Nacos lacks changes of configs. What was copied stays in Roster.
     Abort(MigrationStepArgs),
 }
 
@@ -71,7 +76,9 @@ pub(super) struct MigrationArgs {
 
 #[derive(Args)]
 pub(super) struct MigrationStepArgs {
-    /// Do it although a check fails.
+    #[command(flatten)]
+    waiver: WaiverArgs,
+    /// Go on despite all blockers, without reading Nacos.
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -79,49 +86,65 @@ pub(super) struct MigrationStepArgs {
 }
 
 impl MigrationArgs {
-    async fn send(&self, path: &str, timeout: Duration) -> anyhow::Result<Value> {
+    /// Posts the settings of the migration to `path`. `waive` names the blockers to ignore, separated by commas.
+    async fn send(&self, path: &str, waive: &str, timeout: Duration) -> anyhow::Result<Value> {
         let body = self.remote.add_to(json!({
             "readOnly": self.read_only, "overwrite": self.overwrite, "skipUsers": self.skip_users,
-            "rate": self.rate, "holdMillis": millis(self.hold), "grpcTls": self.grpc_tls,
+            "rate": self.rate, "holdMillis": millis(self.hold), "grpcTls": self.grpc_tls, "waive": waive,
         }))?;
         self.target.call(timeout, Method::POST, path, &[], Some(&body)).await
     }
 }
 
+/// Runs a subcommand of `roster migrate`. The nodes talk to Nacos, not this process.
 pub(super) async fn run(command: MigrateCommand) -> anyhow::Result<ExitCode> {
     match command {
         MigrateCommand::Check(args) => check(&args).await,
-        MigrateCommand::Start(args) => {
-            say(format_args!("copying from {}", text(&args.send("/migration/start", OPERATION).await?, "source")));
+        MigrateCommand::Start { args, waiver } => {
+            say(format_args!(
+                "copying from {}",
+                text(&args.send("/migration/start", &waiver.names(), OPERATION).await?, "source")
+            ));
             wait(&args.target)
                 .await
                 .context("the copy is not complete; the cluster goes on with it, see `roster migrate status`")?;
             show(&args.target).await
         }
         MigrateCommand::Status(target) => show(&target).await,
-        MigrateCommand::SwitchConfig { back, step: MigrationStepArgs { force, target } } => {
+        MigrateCommand::SwitchConfig { back, step: MigrationStepArgs { waiver, force, target } } => {
             let done = format!("configs are changed in {} from now on", if back { "Nacos" } else { "Roster" });
-            target.change_origin("/migration/switch-config", &json!({"back": back, "force": force}), &done).await
+            target
+                .change_origin(
+                    "/migration/switch-config",
+                    &json!({"back": back, "waive": waiver.names(), "force": force}),
+                    &done,
+                )
+                .await
         }
-        MigrateCommand::Finish(MigrationStepArgs { force, target }) => {
+        MigrateCommand::Finish(MigrationStepArgs { waiver, force, target }) => {
             target
                 .change_origin(
                     "/migration/finish",
-                    &json!({"force": force}),
+                    &json!({"waive": waiver.names(), "force": force}),
                     "finished: Roster does not use Nacos any more",
                 )
                 .await
         }
-        MigrateCommand::Abort(MigrationStepArgs { force, target }) => {
+        MigrateCommand::Abort(MigrationStepArgs { waiver, force, target }) => {
             target
-                .change_origin("/migration/abort", &json!({"force": force}), "aborted: nothing is mirrored any more")
+                .change_origin(
+                    "/migration/abort",
+                    &json!({"waive": waiver.names(), "force": force}),
+                    "aborted: nothing is mirrored any more",
+                )
                 .await
         }
     }
 }
 
+/// Runs `roster migrate check`: prints how much data Nacos has, and what cannot be copied.
 async fn check(args: &MigrationArgs) -> anyhow::Result<ExitCode> {
-    let found = args.send("/migration/check", Duration::from_secs(3_600) + OPERATION).await?;
+    let found = args.send("/migration/check", "", FULL_READ).await?;
     let mut lines = vec![format!(
         "{}{}",
         text(&found, "source"),
@@ -145,18 +168,23 @@ async fn check(args: &MigrationArgs) -> anyhow::Result<ExitCode> {
     args.target.report(&found, &lines.join("\n"))
 }
 
+/// The status of the migration, or None if there is no migration. With `clients` the node also asks Nacos for its
+/// clients.
 async fn status(target: &ApiArgs, clients: bool) -> anyhow::Result<Option<OriginStatus>> {
     Ok(target.origins(clients).await?.into_iter().find(|status| status.name == Origin::NACOS))
 }
 
+/// Prints the status of the migration, with the clients that remain on Nacos.
 async fn show(target: &ApiArgs) -> anyhow::Result<ExitCode> {
     let status = status(target, true).await?;
     target.report(&json!(status), &status.as_ref().map_or_else(|| "no migration runs".to_owned(), describe))
 }
 
-/// Prints the progress until everything was read once.
+/// Prints the progress until the first full copy is complete. Fails if some items keep failing, or if the bridge has an
+/// error for longer than [`FAILING`].
 async fn wait(target: &ApiArgs) -> anyhow::Result<()> {
-    let (mut worked, mut printed) = (Instant::now(), Instant::now());
+    let mut worked = Instant::now();
+    let mut printed = Instant::now();
     loop {
         sleep(Duration::from_millis(100)).await;
         let OriginStatus { state, error, imported, failing, differences, progress: (read, all), .. } =

@@ -39,11 +39,12 @@ pub(super) enum NamespaceCommand {
     },
 }
 
+/// Runs a subcommand of `roster namespace`.
 pub(super) async fn run(command: NamespaceCommand) -> anyhow::Result<ExitCode> {
     match command {
         NamespaceCommand::List { target } => {
-            let (all, mut table) =
-                (target.get("/namespaces", &[]).await?, table(&["ID", "NAME", "CREATED", "DESCRIPTION"]));
+            let all = target.get("/namespaces", &[]).await?;
+            let mut table = table(&["ID", "NAME", "CREATED", "DESCRIPTION"]);
             for one in items(&all) {
                 table.add_row([
                     text(one, "id"),
@@ -56,9 +57,7 @@ pub(super) async fn run(command: NamespaceCommand) -> anyhow::Result<ExitCode> {
         }
         NamespaceCommand::Add { id, name, description, target } => {
             anyhow::ensure!(!id.trim().is_empty(), "the id is blank");
-            let name = name.as_ref().unwrap_or(&id);
-            let params = [("customNamespaceId", id.as_str()), ("namespaceName", name), ("namespaceDesc", &description)];
-            call_nacos(&target.server, Method::POST, PATH, &params).await?;
+            create(&target, &id, name.as_ref().unwrap_or(&id), &description).await?;
             target.report(&json!({"changed": true}), &format!("created the namespace {id}"))
         }
         NamespaceCommand::Remove { id, target } => {
@@ -69,4 +68,10 @@ pub(super) async fn run(command: NamespaceCommand) -> anyhow::Result<ExitCode> {
             target.report(&json!({"changed": true}), &format!("removed the namespace {id}"))
         }
     }
+}
+
+/// Creates a namespace through the console API of Nacos, which Roster serves too.
+pub(super) async fn create(target: &ApiArgs, id: &str, name: &str, description: &str) -> anyhow::Result<()> {
+    let params = [("customNamespaceId", id), ("namespaceName", name), ("namespaceDesc", description)];
+    call_nacos(&target.server, Method::POST, PATH, &params).await.map(drop)
 }

@@ -54,8 +54,10 @@ impl NewFile {
     }
 
     /// Renames the file to `path`. Fails if that exists by now. When this returns, the file survives a power cut.
-    pub(super) async fn finish(self) -> anyhow::Result<()> {
+    pub(super) async fn finish(mut self) -> anyhow::Result<()> {
         let failed = || format!("cannot write {}", self.path.display());
+        // `sync_all` does not report that the last write has failed.
+        self.file.flush().await.with_context(failed)?;
         self.file.sync_all().await.with_context(failed)?;
         // A hard link never replaces an existing file. A rename would.
         match fs::hard_link(&self.beside, &self.path) {
@@ -78,6 +80,7 @@ impl Drop for NewFile {
     }
 }
 
+/// Fails if anything is at `path`, so that no file of the user is overwritten.
 fn refuse_existing(path: &Path) -> anyhow::Result<()> {
     // `exists` would miss a dangling symbolic link.
     if path.symlink_metadata().is_ok() {

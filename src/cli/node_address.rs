@@ -32,6 +32,7 @@ pub(super) struct NodeAddress {
     client_key: Option<PathBuf>,
 }
 
+/// Parses `--server`. Refuses a list of addresses, as SDKs take it.
 fn one_address(text: &str) -> Result<String, &'static str> {
     if text.contains(',') { Err("give the address of one node; any of them will do") } else { Ok(text.to_owned()) }
 }
@@ -53,8 +54,8 @@ impl NodeAddress {
         self.ca.as_deref()
     }
 
-    /// Prepares a request to a path on this node. The credentials come from the environment, because other users of the machine
-    /// could see them in a flag.
+    /// Prepares a request to a path on this node. The credentials come from the environment, because other users of the
+    /// machine could see them in a flag.
     pub(super) fn request(&self, method: Method, path: &str) -> anyhow::Result<RequestBuilder> {
         let request = self.client()?.request(method, self.url(path));
         Ok(match login_of_commands() {
@@ -63,6 +64,8 @@ impl NodeAddress {
         })
     }
 
+    /// Builds an HTTP client that trusts `--ca` or else the CAs of the system, with the client certificate if there is
+    /// one.
     fn client(&self) -> anyhow::Result<Client> {
         let roots = match &self.ca {
             Some(file) => tls::roots(file)?,

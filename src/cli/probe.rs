@@ -52,7 +52,7 @@ pub(super) struct CheckArgs {
     target: ApiArgs,
 }
 
-/// The API joins headers with `|`, so none may contain it.
+/// Parses `--header`. Refuses `|`, because the API separates headers with it.
 fn header(text: &str) -> Result<String, String> {
     if text.contains('|') { Err("a header must not contain |".to_owned()) } else { Ok(text.to_owned()) }
 }
@@ -93,11 +93,13 @@ impl CheckArgs {
         for (name, value) in [("interval", &self.interval), ("timeout", &self.timeout)] {
             checker[name] = json!(value);
         }
-        (checker["failures"], checker["recoveries"]) = (json!(self.failures), json!(self.recoveries));
+        checker["failures"] = json!(self.failures);
+        checker["recoveries"] = json!(self.recoveries);
         Some(checker)
     }
 }
 
+/// Runs `roster service check`: sets the health check of a cluster, or shows it if no type of check is given.
 pub(super) async fn run(args: CheckArgs) -> anyhow::Result<ExitCode> {
     let CheckArgs { service, cluster, place, target, .. } = &args;
     let Some(checker) = args.checker() else { return show(&args).await };
@@ -109,6 +111,7 @@ pub(super) async fn run(args: CheckArgs) -> anyhow::Result<ExitCode> {
     target.report(&answer, &format!("the health check of {service} in cluster {cluster} is changed"))
 }
 
+/// Prints the current health check of a cluster, one setting per line.
 async fn show(args: &CheckArgs) -> anyhow::Result<ExitCode> {
     let query = [
         ("service", args.service.as_str()),

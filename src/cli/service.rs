@@ -67,6 +67,7 @@ pub(super) enum ServiceCommand {
     Check(Box<CheckArgs>),
 }
 
+/// Runs a subcommand of `roster service`.
 pub(super) async fn run(command: ServiceCommand) -> anyhow::Result<ExitCode> {
     match command {
         ServiceCommand::Check(args) => probe::run(*args).await,
@@ -91,6 +92,7 @@ pub(super) async fn run(command: ServiceCommand) -> anyhow::Result<ExitCode> {
     }
 }
 
+/// Prints the services of a namespace with their numbers of instances and subscribers.
 async fn list(namespace: &str, target: &ApiArgs) -> anyhow::Result<ExitCode> {
     let services = target.get("/services", &[("namespace", namespace)]).await?;
     let mut table = table(&["GROUP", "NAME", "INSTANCES", "SUBSCRIBERS"]);
@@ -105,11 +107,16 @@ async fn list(namespace: &str, target: &ApiArgs) -> anyhow::Result<ExitCode> {
     target.report(&services, &table.to_string())
 }
 
-/// Asks for pages until there are `most` services. Also returns whether there are more.
-pub(super) async fn find(filter: &[(&str, &str)], most: usize, target: &ApiArgs) -> anyhow::Result<(Vec<Value>, bool)> {
-    let (mut found, mut after) = (Vec::new(), Some(String::new()));
-    while let Some(next) = after.take_if(|_| found.len() < most) {
-        let size = (most - found.len()).min(limits::FOUND).to_string();
+/// Searches for services page by page, and returns up to `limit` of them, and whether there are more.
+pub(super) async fn find(
+    filter: &[(&str, &str)],
+    limit: usize,
+    target: &ApiArgs,
+) -> anyhow::Result<(Vec<Value>, bool)> {
+    let mut found = Vec::new();
+    let mut after = Some(String::new());
+    while let Some(next) = after.take_if(|_| found.len() < limit) {
+        let size = (limit - found.len()).min(limits::FOUND).to_string();
         let mut page = target.get("/services/search", &[filter, &[("size", &size), ("after", &next)]].concat()).await?;
         after = page["next"].as_str().map(str::to_owned);
         if let Value::Array(services) = page["services"].take() {
@@ -119,15 +126,16 @@ pub(super) async fn find(filter: &[(&str, &str)], most: usize, target: &ApiArgs)
     Ok((found, after.is_some()))
 }
 
+/// Prints up to `limit` services that match `words`, with their health and what has matched.
 async fn search(
     words: &str,
     namespace: &str,
     failing: bool,
-    most: usize,
+    limit: usize,
     target: &ApiArgs,
 ) -> anyhow::Result<ExitCode> {
     let filter = [("text", words), ("namespace", namespace), ("failing", &failing.to_string())];
-    let (found, has_more) = find(&filter, most, target).await?;
+    let (found, has_more) = find(&filter, limit, target).await?;
     let mut table = table(&["NAMESPACE", "GROUP", "NAME", "HEALTHY", "MATCHING"]);
     for service in &found {
         let healthy = match (service["instances"] == 0, service["failing"] == true, service["vanished"] == true) {

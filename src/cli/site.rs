@@ -8,7 +8,7 @@ use serde_json::json;
 
 use crate::{
     ApiArgs, ServiceGroup,
-    origins::{RemoteArgs, describe, millis},
+    origins::{RemoteArgs, WaiverArgs, describe, millis},
 };
 
 #[derive(Subcommand)]
@@ -31,16 +31,20 @@ pub(super) enum SiteCommand {
         /// The most instances to take. One counts once for each KiB [default: 200000]
         #[arg(long)]
         budget: Option<usize>,
-        /// Link the site although it does not answer now.
+        #[command(flatten)]
+        waiver: WaiverArgs,
+        /// Link the site although it does not answer now, and despite all blockers.
         #[arg(long)]
         force: bool,
         #[command(flatten)]
         target: ApiArgs,
     },
-    /// End a link, and remove the instances of the site.
+    /// End a link, and remove the instances of the site. Refuses while callers have no others.
     Unlink {
         /// Its name.
         site: String,
+        #[command(flatten)]
+        waiver: WaiverArgs,
         #[command(flatten)]
         target: ApiArgs,
     },
@@ -59,10 +63,12 @@ pub(super) enum SiteCommand {
     },
 }
 
+/// Runs a subcommand of `roster site`.
 pub(super) async fn run(command: SiteCommand) -> anyhow::Result<ExitCode> {
     match command {
-        SiteCommand::Link { site, remote, services, priority, hold, budget, force, target } => {
-            let body = json!({"site": site, "services": services, "priority": priority, "holdMillis": millis(hold), "budget": budget, "force": force});
+        SiteCommand::Link { site, remote, services, priority, hold, budget, waiver, force, target } => {
+            let body = json!({"site": site, "services": services, "priority": priority, "holdMillis": millis(hold), "budget": budget, 
+                "waive": waiver.names(), "force": force});
             target
                 .change_origin(
                     "/sites",
@@ -71,11 +77,12 @@ pub(super) async fn run(command: SiteCommand) -> anyhow::Result<ExitCode> {
                 )
                 .await
         }
-        SiteCommand::Unlink { site, target } => {
-            target.report(&target.delete("/sites", &[("site", &site)]).await?, &format!("unlinked the site {site}"))
-        }
+        SiteCommand::Unlink { site, waiver, target } => target.report(
+            &target.delete("/sites", &[("site", &site), ("waive", &waiver.names())]).await?,
+            &format!("unlinked the site {site}"),
+        ),
         SiteCommand::Status(target) => {
-            let mut all = target.origins(false).await?;
+            let mut all = target.origins(true).await?;
             all.retain(|status| status.name != Origin::NACOS);
             let text = all.iter().map(describe).collect::<Vec<_>>().join("\n\n");
             target.report(&json!(all), if all.is_empty() { "no site is linked" } else { &text })

@@ -89,18 +89,19 @@ pub(super) struct PasswordSource {
 }
 
 impl PasswordSource {
+    /// Reads the new password from standard input, or generates one. Fails if it breaks the rules for passwords.
     fn read(&self) -> anyhow::Result<String> {
-        let password = if self.stdin { read_line()? } else { Authorizer::draw_password()? };
+        let password = if self.stdin { read_line()? } else { Authorizer::random_password()? };
         check_new_password(&password)?;
         Ok(password)
     }
 
-    /// A random password is printed, because nobody else knows it.
+    /// How the output refers to the password. A generated password is spelled out, because nobody knows it yet.
     fn describe(&self, password: &str) -> String {
         if self.stdin { "the given password".to_owned() } else { format!("the password {password}") }
     }
 
-    /// Says what was done.
+    /// Prints the success message `what`, with the password if it was generated.
     fn report(&self, target: &ApiArgs, what: &str, password: &str) -> anyhow::Result<ExitCode> {
         let which = self.describe(password);
         let json = json!({"changed": true, "password": (!self.stdin).then_some(password)});
@@ -151,12 +152,14 @@ pub(super) struct PermissionArgs {
     target: ApiArgs,
 }
 
+/// Reads a secret of up to 4 KiB from standard input, without the final line break.
 fn read_line() -> anyhow::Result<String> {
     let mut text = String::new();
     std::io::stdin().lock().take(4_096).read_to_string(&mut text)?;
     Ok(text.trim_end_matches(['\r', '\n']).to_owned())
 }
 
+/// Runs a subcommand of `roster user`.
 pub(super) async fn run_user(command: UserCommand) -> anyhow::Result<ExitCode> {
     match command {
         UserCommand::List { target } => list_users(&target).await,
@@ -186,6 +189,8 @@ pub(super) async fn run_user(command: UserCommand) -> anyhow::Result<ExitCode> {
     }
 }
 
+/// Replaces a lost admin password without authentication: leaves a request file in the data directory, and waits until
+/// the node has applied and removed it. After a timeout the request stays in place.
 async fn reset_admin(name: &str, data: &Path, source: &PasswordSource) -> anyhow::Result<ExitCode> {
     const TIMEOUT: Duration = Duration::from_secs(20);
     anyhow::ensure!(
@@ -212,6 +217,7 @@ async fn reset_admin(name: &str, data: &Path, source: &PasswordSource) -> anyhow
     Ok(ExitCode::SUCCESS)
 }
 
+/// Runs a subcommand of `roster role`.
 pub(super) async fn run_role(command: RoleCommand) -> anyhow::Result<ExitCode> {
     match command {
         RoleCommand::List { target } => list_roles(&target).await,
@@ -229,6 +235,7 @@ pub(super) async fn run_role(command: RoleCommand) -> anyhow::Result<ExitCode> {
 }
 
 impl PermissionArgs {
+    /// Grants (POST) or revokes (DELETE) the permission. `now` is the verb of the success message.
     async fn change(&self, method: Method, now: &str) -> anyhow::Result<ExitCode> {
         let Self { role, resource, action, target } = self;
         let params = [("role", role.as_str()), ("resource", resource), ("action", action)];
@@ -236,7 +243,7 @@ impl PermissionArgs {
     }
 }
 
-/// Makes a change, and prints what it did.
+/// Sends a change to the account API, and prints `what`. Deleting something that does not exist is an error.
 async fn change(
     target: &ApiArgs,
     method: Method,
@@ -244,7 +251,8 @@ async fn change(
     params: &[(&str, &str)],
     what: &str,
 ) -> anyhow::Result<ExitCode> {
-    // The API of Nacos answers "ok" if there is nothing to delete. After a typing error, the access would stay unnoticed.
+    // The API of Nacos answers "ok" if there is nothing to delete. After a typing error, the access would stay
+    // unnoticed.
     if method == Method::DELETE {
         let all = entries(target, &format!("{path}/list")).await?;
         let exists = all.iter().any(|entry| params.iter().all(|(name, value)| entry[name] == *value));
@@ -258,14 +266,16 @@ async fn change(
     target.report(&answer, &printable(what))
 }
 
-/// All entries of a list.
+/// Reads the list of users, roles or permissions at `path`, as one large page.
 async fn entries(target: &ApiArgs, path: &str) -> anyhow::Result<Vec<Value>> {
     let all = [("pageNo", "1"), ("pageSize", "100000")];
     Ok(items(&call_account(&target.server, Method::GET, path, &all).await?["pageItems"]).to_vec())
 }
 
+/// Prints each user with its roles.
 async fn list_users(target: &ApiArgs) -> anyhow::Result<ExitCode> {
-    let (users, roles) = (entries(target, "/user/list").await?, entries(target, "/role/list").await?);
+    let users = entries(target, "/user/list").await?;
+    let roles = entries(target, "/role/list").await?;
     let of = |user: &Value| -> Vec<String> {
         let own = roles.iter().filter(|role| role["username"] == user["username"]);
         own.map(|role| text(role, "role")).collect()
@@ -279,8 +289,10 @@ async fn list_users(target: &ApiArgs) -> anyhow::Result<ExitCode> {
     target.report(&json.collect(), &table.to_string())
 }
 
+/// Prints each role with its users and permissions.
 async fn list_roles(target: &ApiArgs) -> anyhow::Result<ExitCode> {
-    let (roles, permissions) = (entries(target, "/role/list").await?, entries(target, "/permission/list").await?);
+    let roles = entries(target, "/role/list").await?;
+    let permissions = entries(target, "/permission/list").await?;
 
     let mut names: Vec<String> = roles.iter().chain(&permissions).map(|entry| text(entry, "role")).collect();
     names.sort_unstable();
@@ -298,6 +310,8 @@ async fn list_roles(target: &ApiArgs) -> anyhow::Result<ExitCode> {
     target.report(&json!({"roles": roles, "permissions": permissions}), &table.to_string())
 }
 
+/// Prints the requests that were refused, or would be with `auth = on`, so that operators find missing credentials and
+/// permissions.
 async fn list_refused(target: &ApiArgs) -> anyhow::Result<ExitCode> {
     let refusals = target.get("/access/refusals", &[]).await?;
     let mut table = table(&["FROM", "OPERATION", "FOR", "TIMES", "WHY"]);

@@ -21,12 +21,14 @@ pub(super) enum XdsCommand {
     },
 }
 
+/// Runs `roster xds bootstrap`, without contacting a node.
 pub(super) fn run(command: &XdsCommand) -> anyhow::Result<ExitCode> {
     let XdsCommand::Bootstrap { place, server } = command;
     print(format_args!("{:#}", bootstrap(place, server)?))?;
     Ok(ExitCode::SUCCESS)
 }
 
+/// Builds the xDS bootstrap file that points gRPC clients at the gRPC port of a node, and at one namespace and group.
 fn bootstrap(place: &ServiceGroup, server: &NodeAddress) -> anyhow::Result<Value> {
     let address = server.to_string();
     let (scheme, address) = address.split_once("://").unwrap_or(("http", &address));

@@ -36,6 +36,7 @@ struct PermissionRow {
 }
 
 impl PermissionRow {
+    /// The action of the permission (`r`, `w` or both) in the language of the page.
     fn action_text(&self, text: &Texts) -> &'static str {
         match self.action.as_str() {
             "r" => text.may_read,
@@ -57,6 +58,7 @@ struct UsersPage<'a> {
 }
 
 impl UsersPage<'_> {
+    /// The roles of one user.
     fn roles<'a>(&'a self, user: &'a str) -> impl Iterator<Item = &'a RoleRow> {
         self.members.iter().filter(move |member| member.username == user)
     }
@@ -65,9 +67,10 @@ impl UsersPage<'_> {
 /// The most roles and permissions that are shown.
 const FIRST_PAGE: [(&str, &str); 2] = [("pageNo", "1"), ("pageSize", "1000")];
 
-/// `GET /console/users?page=`
+/// `GET /console/users?page=`: one page of the users, with the roles and permissions.
 pub(super) async fn show(visit: &Visit) -> PageResult {
-    let (number, size) = (visit.page_number(), PAGE_SIZE.to_string());
+    let number = visit.page_number();
+    let size = PAGE_SIZE.to_string();
     let wanted = number.to_string();
     let (users, members, permissions) = tokio::join!(
         visit.ask_nacos::<NacosList<UserRow>>("/v3/auth/user/list", [("pageNo", &*wanted), ("pageSize", &size)]),

@@ -1,5 +1,5 @@
-//! Stylesheets, scripts and the icon. They are embedded in the binary, and their names contain a hash of their content. So
-//! browsers keep them for ever.
+//! Stylesheets, scripts and the icon. They are embedded in the binary, and their names contain a hash of their content.
+//! So browsers keep them for ever.
 
 use std::{io::Write, sync::LazyLock};
 
@@ -47,6 +47,7 @@ impl Assets {
 }
 
 impl Asset {
+    /// Compresses a file once, and puts the hash of its content before its name. `kind` is the content type.
     fn new(name: &str, kind: &'static str, text: &'static str) -> Self {
         let mut compressed = GzEncoder::new(Vec::new(), Compression::best());
         let compressed = compressed.write_all(text.as_bytes()).and_then(|()| compressed.finish());
@@ -54,13 +55,13 @@ impl Asset {
         Self { name: format!("{:016x}-{name}", xxh3_64(text.as_bytes())), kind, text, compressed }
     }
 
-    /// Its URL.
+    /// The URL of the file.
     pub(super) fn href(&self) -> String {
         format!("/console/assets/{}", self.name)
     }
 }
 
-/// `GET /console/assets/{name}`.
+/// `GET /console/assets/{name}`: an embedded file, cacheable for a year, and compressed if the browser accepts gzip.
 pub(super) fn serve(request: &Request) -> Response {
     let all = Assets::get();
     let Some(asset) = [&all.style, &all.script, &all.icon, &all.charts, &all.plot, &all.plot_style]

@@ -11,7 +11,7 @@ use crate::{
 };
 
 /// The most entries on the page. The newest ones are shown.
-const MOST: &str = "200";
+const MAX_ENTRIES: &str = "200";
 
 #[derive(Template)]
 #[template(path = "audit.html")]
@@ -55,14 +55,19 @@ struct AuditRow {
     request: String,
 }
 
-/// `GET /console/audit?target=&user=&operation=&within=`
+/// `GET /console/audit?target=&user=&operation=&within=`: the newest matching entries of the audit trail.
 pub(super) async fn show(visit: &Visit) -> PageResult {
-    let (target, user, operation) = (visit.param("target"), visit.param("user"), visit.param("operation"));
-    let (text, within) = (visit.text, visit.param("within"));
-    let query = [("within", within), ("target", target), ("user", user), ("operation", operation), ("limit", MOST)];
+    let target = visit.param("target");
+    let user = visit.param("user");
+    let operation = visit.param("operation");
+    let text = visit.text;
+    let within = visit.param("within");
+    let query =
+        [("within", within), ("target", target), ("user", user), ("operation", operation), ("limit", MAX_ENTRIES)];
     let AuditTrailView { changes, silent_nodes, down_nodes } = visit.ask("/roster/v1/access/audit", query).await?;
     let row = |AuditEntryView { node, entry }| {
-        let (change, request) = (entry.summary(Language::accepted(text.code)), format!("{:#}", entry.request));
+        let change = entry.summary(Language::accepted(text.code));
+        let request = format!("{:#}", entry.request);
         AuditRow { node, moment: moment(entry.at), change, request, entry }
     };
     let rows = changes.into_iter().map(row).collect();

@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// The most instances that are changed at once.
-const MOST: usize = 100;
+const MAX_INSTANCES: usize = 100;
 /// The most instances that the API returns. More than those may have a part of their address in common.
 const FOUND: usize = 1_000;
 
@@ -28,6 +28,7 @@ enum InstanceAction {
 }
 
 impl InstanceAction {
+    /// Parses the parameter `action`. An unknown name means `Disable`.
     fn parse(name: &str) -> Self {
         match name {
             "enable" => Self::Enable,
@@ -53,21 +54,25 @@ struct ChangesPage<'a> {
     ready_after: usize,
 }
 
-/// `GET /console/service/change?namespace=&group=&service=&action=&instance=&instance=…`
+/// `GET /console/service/change?namespace=&group=&service=&action=&instance=&instance=…`: asks the visitor to confirm a
+/// change, and shows how many callable instances would remain and who calls them. Changes nothing itself.
 pub(super) async fn show(visit: &Visit) -> PageResult {
-    let (names, change) = (ServiceNames::of(visit), InstanceAction::parse(visit.param("action")));
+    let names = ServiceNames::of(visit);
+    let change = InstanceAction::parse(visit.param("action"));
     if !visit.may_change(names.namespace, names.group, names.service) {
         let message = AuthError::Denied(visit.user.clone().unwrap_or_default()).to_string();
         return Err(PageError::Api { status: StatusCode::FORBIDDEN, message });
     }
-    let keys: Vec<&str> = visit.all("instance").take(MOST).collect();
+    let keys: Vec<&str> = visit.all("instance").take(MAX_INSTANCES).collect();
     let addresses: Vec<&str> =
         keys.iter().map(|key| key.rsplit_once('/').map_or(*key, |(address, _)| address)).collect();
-    let (addresses, most) = (addresses.join(","), FOUND.to_string());
-    let query = names.query().into_iter().chain([("address", addresses.as_str()), ("pageSize", &most)]);
+    let addresses = addresses.join(",");
+    let page_size = FOUND.to_string();
+    let query = names.query().into_iter().chain([("address", addresses.as_str()), ("pageSize", &page_size)]);
     let (found, readers) =
         tokio::join!(visit.ask::<InstanceListView>("/roster/v1/services/instances", query), names.subscribers(visit));
-    let (InstanceListView { totals, instances, .. }, readers) = (found?, readers?);
+    let InstanceListView { totals, instances, .. } = found?;
+    let readers = readers?;
     let callers = names.dependencies(visit).await?.callers;
     let chosen: Vec<InstanceRow> = instances.into_iter().filter(|it| keys.contains(&it.key().as_str())).collect();
     let ready = totals.callable;

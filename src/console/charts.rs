@@ -1,4 +1,5 @@
-//! Graphs over time. The page has their numbers in a table, which is the text alternative. `assets/charts.js` draws from it.
+//! Graphs over time. The page has their numbers in a table, which is the text alternative. `assets/charts.js` draws
+//! from it.
 
 use roster_model::Millis;
 use serde::Deserialize;
@@ -50,13 +51,15 @@ impl ChartMark {
 }
 
 impl Chart {
-    /// `series`: the label of each, and its member in the points.
+    /// Builds a graph from a trend. `series` has the label of each line, and the JSON member of the points with its
+    /// values.
     fn new(title: &'static str, TrendView { points, marks }: &TrendView, series: &[(&'static str, &str)]) -> Self {
         let row = |point: &Value| {
             let values = series.iter().map(|(_, member)| point[member].as_u64()).collect();
             (moment(point["at"].as_u64().unwrap_or_default()), values)
         };
-        let (rows, series) = (points.iter().map(row).collect(), series.iter().map(|(label, _)| *label).collect());
+        let rows = points.iter().map(row).collect();
+        let series = series.iter().map(|(label, _)| *label).collect();
         Self { title, series, rows, marks: marks.clone() }
     }
 
@@ -70,10 +73,12 @@ impl Chart {
 }
 
 impl Charts {
-    /// None if the nodes record nothing.
+    /// Reads the trend of the last hour or day from the path `api`, and builds its graphs with `charts`. `page` is the
+    /// path for the link to the other period. None if the flight recorder is off.
     async fn read(
         visit: &Visit,
-        (page, api): (&str, &str),
+        page: &str,
+        api: &str,
         query: &[(&str, &str)],
         charts: impl FnOnce(&TrendView) -> Vec<Chart>,
     ) -> Result<Option<Self>, PageError> {
@@ -84,12 +89,17 @@ impl Charts {
         Ok(trend.map(|trend| Self { all: charts(&trend), is_day, other }))
     }
 
+    /// The graph of all and of healthy instances of a service. None if the flight recorder is off.
     pub(super) async fn of_service(visit: &Visit, names: &ServiceNames<'_>) -> Result<Option<Self>, PageError> {
-        let (text, paths) = (visit.text, ("/console/service", "/roster/v1/services/trend"));
+        let text = visit.text;
         let series = [(text.total, "instances"), (text.healthy, "healthy")];
-        Self::read(visit, paths, &names.query(), |trend| vec![Chart::new(text.instances, trend, &series)]).await
+        Self::read(visit, "/console/service", "/roster/v1/services/trend", &names.query(), |trend| {
+            vec![Chart::new(text.instances, trend, &series)]
+        })
+        .await
     }
 
+    /// The graphs of the overview: instances, connections and push latency. None if the flight recorder is off.
     pub(super) async fn of_cluster(visit: &Visit) -> Result<Option<Self>, PageError> {
         let text = visit.text;
         let charts = |trend: &TrendView| {
@@ -99,6 +109,6 @@ impl Charts {
                 Chart::new(text.push_latency, trend, &[(text.slowest, "slowestPush"), (text.mean, "meanPush")]),
             ]
         };
-        Self::read(visit, (super::ROOT, "/roster/v1/cluster/trend"), &[], charts).await
+        Self::read(visit, super::ROOT, "/roster/v1/cluster/trend", &[], charts).await
     }
 }

@@ -30,7 +30,7 @@ pub(super) struct ServiceLink {
 }
 
 impl ServiceLink {
-    /// Its page.
+    /// The URL of the service's page.
     pub(super) fn href(&self) -> String {
         service_url(&self.namespace, &self.group, &self.name)
     }
@@ -41,12 +41,12 @@ impl ClientRow {
         address_of_client(&self.client)
     }
 
-    /// The names of the services, and their pages.
+    /// The name and the console URL of each listed service that the client subscribes to.
     pub(super) fn services(&self) -> impl Iterator<Item = (&str, String)> {
         self.services.iter().map(|service| (service.name.as_str(), service.href()))
     }
 
-    /// The number of services that are not named.
+    /// How many more services the client subscribes to than the API has listed.
     pub(super) fn more(&self) -> usize {
         self.count.saturating_sub(self.services.len())
     }

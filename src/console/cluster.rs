@@ -61,6 +61,7 @@ pub(super) struct ClusterSummary {
     pub(super) applied: String,
 }
 
+/// The note beside the state of a node: a wrong clock, or else that it is loading or leaving. Empty otherwise.
 fn remark(text: &Texts, phase: &str, skewed: bool) -> &'static str {
     match phase {
         _ if skewed => text.wrong_clock,
@@ -70,6 +71,7 @@ fn remark(text: &Texts, phase: &str, skewed: bool) -> &'static str {
     }
 }
 
+/// The table row for another member, in the language of the page.
 fn row(text: &Texts, member: PeerView, leader: Option<&str>) -> NodeRow {
     let state = match member.state.as_str() {
         "up" => (text.up, "good"),
@@ -92,7 +94,8 @@ impl ClusterSummary {
     /// The cluster as this node sees it.
     pub(super) async fn read(visit: &Visit) -> Result<Self, PageError> {
         let ClusterStatusView { node, members, raft } = visit.ask("/roster/v1/cluster", []).await?;
-        let (text, leader) = (visit.text, raft.leader.as_deref());
+        let text = visit.text;
+        let leader = raft.leader.as_deref();
         let own = NodeRow {
             is_this: true,
             is_leader: leader == Some(&node.address),
@@ -116,7 +119,7 @@ struct ClusterPage<'a> {
     cluster: ClusterSummary,
 }
 
-/// `GET /console/cluster`
+/// `GET /console/cluster`: the members and the Raft leader, as this node sees them.
 pub(super) async fn show(visit: &Visit) -> PageResult {
     let cluster = ClusterSummary::read(visit).await?;
     Ok(ClusterPage { frame: visit.frame(Section::Cluster, visit.text.cluster), cluster }.render()?)

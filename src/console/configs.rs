@@ -33,9 +33,9 @@ pub(super) struct ConfigVersionRow {
     user: String,
     address: String,
     message: String,
-    /// Only [`text`] answers it.
+    /// Empty in lists. Only [`text`] reads the content.
     content: String,
-    /// Only the list of versions has it.
+    /// Whether this version is in effect. Only the list of versions sets it.
     current: bool,
 }
 
@@ -44,7 +44,7 @@ impl ConfigVersionRow {
         moment(self.changed_at)
     }
 
-    /// The user, or the address if nobody had to log in.
+    /// The author of the version: the user, or the client's address if the request was not authenticated.
     fn by(&self) -> &str {
         if self.user.is_empty() { &self.address } else { &self.user }
     }
@@ -68,9 +68,10 @@ struct ConfigsPage<'a> {
     pager: Pager,
 }
 
-/// `GET /console/configs?namespace=&name=&group=&app=&tags=&text=&page=`
+/// `GET /console/configs?namespace=&name=&group=&app=&tags=&text=&page=`: one page of the matching configs.
 pub(super) async fn list(visit: &Visit) -> PageResult {
-    let (namespace, text) = (visit.namespace(), visit.text);
+    let namespace = visit.namespace();
+    let text = visit.text;
     let filters = [
         (text.name, "name"),
         (text.group, "group"),
@@ -85,7 +86,8 @@ pub(super) async fn list(visit: &Visit) -> PageResult {
     let query = query.into_iter().chain(["app", "tags"].map(|name| (name, visit.param(name))));
     let (all, namespaces) =
         tokio::join!(visit.ask::<Vec<ConfigVersionRow>>("/roster/v1/configs", query), all_namespaces(visit));
-    let (all, number) = (all?, visit.page_number());
+    let all = all?;
+    let number = visit.page_number();
     let mut shared = Vec::from(filters.map(|(_, name, value)| (name, value)));
     shared.push(("namespace", visit.param("namespace")));
     let page = ConfigsPage {
@@ -105,12 +107,12 @@ pub(super) async fn list(visit: &Visit) -> PageResult {
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct ListenerList {
-    listeners: Vec<ListenerRow>,
+    listeners: Vec<ShownListener>,
     silent_nodes: Vec<String>,
 }
 
 #[derive(Deserialize)]
-struct ListenerRow {
+struct ShownListener {
     address: String,
     app: String,
     agent: String,
@@ -151,7 +153,7 @@ impl ConfigPage<'_> {
         self.versions.iter().find(|one| one.current && one.gray.is_empty()).map(|one| one.revision)
     }
 
-    /// The page of a version. With a second one, of the changes from the first to it.
+    /// The URL of the page for one revision, or for the changes from the first to the second of two revisions.
     fn version(&self, revisions: &[u64]) -> String {
         let revisions: Vec<String> = revisions.iter().map(u64::to_string).collect();
         let names = [("namespace", self.namespace), ("group", self.group), ("dataId", self.data_id)];
@@ -161,14 +163,16 @@ impl ConfigPage<'_> {
         )
     }
 
-    /// The page with the changes between a version and the current one. For a gray release: what it would change.
+    /// The URL of the page with the changes from `one` to the current version, or the reverse if `one` is a running
+    /// gray release. `None` if `one` is the current version, or if the config was removed.
     fn comparison(&self, one: &ConfigVersionRow) -> Option<String> {
         let current = self.current().filter(|current| *current != one.revision)?;
         Some(self.version(&if one.current { [current, one.revision] } else { [one.revision, current] }))
     }
 }
 
-/// A version with its content. Without a revision the current one, which may be missing.
+/// Reads a version of a config with its content. An empty `revision` means the current version, and then a missing
+/// config gives an empty row instead of an error.
 async fn text(visit: &Visit, names: [(&str, &str); 3], revision: &str) -> Result<ConfigVersionRow, PageError> {
     match visit.ask("/roster/v1/configs/content", names.into_iter().chain([("revision", revision)])).await {
         Err(error) if error.is_not_found() && revision.is_empty() => Ok(ConfigVersionRow::default()),
@@ -176,12 +180,18 @@ async fn text(visit: &Visit, names: [(&str, &str); 3], revision: &str) -> Result
     }
 }
 
-/// `GET /console/config?namespace=&group=&dataId=&revision=&compare=`. Without a config it is a form for a new one.
+/// `GET /console/config?namespace=&group=&dataId=&revision=&compare=`: a config with its versions and listeners.
+/// Without a config the page is a form to create one.
 pub(super) async fn show(visit: &Visit) -> PageResult {
     let group = Some(visit.param("group")).filter(|group| !group.is_empty()).unwrap_or(DEFAULT_GROUP);
-    let (namespace, data_id, revision) = (visit.namespace(), visit.param("dataId"), visit.param("revision"));
+    let namespace = visit.namespace();
+    let data_id = visit.param("dataId");
+    let revision = visit.param("revision");
     let names = [("namespace", namespace), ("group", group), ("dataId", data_id)];
-    let (mut versions, mut shown, mut compared, mut listeners) = Default::default();
+    let mut versions = Vec::new();
+    let mut shown = ConfigVersionRow::default();
+    let mut compared = None;
+    let mut listeners = ListenerList::default();
     if !data_id.is_empty() {
         versions = visit.ask("/roster/v1/configs/versions", names).await?;
         listeners = visit.ask("/roster/v1/configs/listeners", names).await?;

@@ -26,12 +26,12 @@ pub(super) struct DependencyRow {
 }
 
 impl DependencyRow {
-    /// Its service, or else its application.
+    /// The name of the caller or callee: its service, or else its application.
     pub(super) fn name(&self) -> &str {
         self.service.as_ref().map_or(&self.app, |service| &service.name)
     }
 
-    /// The page of its service.
+    /// The console URL of this caller's or callee's service. `None` for a caller that registers no service.
     pub(super) fn href(&self) -> Option<String> {
         self.service.as_ref().map(ServiceLink::href)
     }
@@ -48,7 +48,8 @@ impl DependencyListView {
         ROW * self.callers.len().max(self.callees.len()).clamp(1, DRAWN)
     }
 
-    /// The boxes of the graph: the left edge of each, and the height of its middle.
+    /// The first [`DRAWN`] callers and callees, each with the position of its box in the graph: the x of its left edge
+    /// and the y of its middle, in pixels.
     pub(super) fn boxes(&self) -> impl Iterator<Item = (&DependencyRow, usize, usize)> {
         [(&self.callers, 1), (&self.callees, 599)].into_iter().flat_map(|(side, left)| {
             let top = (self.height() + ROW - ROW * side.len().min(DRAWN)) / 2;
@@ -56,7 +57,7 @@ impl DependencyListView {
         })
     }
 
-    /// A name that fits into a box. The end says the most.
+    /// Shortens a name to fit into a box. Cuts off the beginning, because the end tells names apart.
     pub(super) fn label(&self, name: &str) -> String {
         match name.chars().count().checked_sub(LABEL) {
             Some(extra @ 1..) => std::iter::once('…').chain(name.chars().skip(extra + 1)).collect(),

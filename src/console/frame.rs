@@ -47,9 +47,11 @@ pub(super) struct Frame<'a> {
 }
 
 impl Visit {
-    /// The parts that all pages have.
+    /// Builds the data for the layout around a page: title, user, language switch, and links to the sections that the
+    /// visitor may see, with `section` as the current one.
     pub(super) fn frame(&self, section: Section, title: impl Into<String>) -> Frame<'_> {
-        let (text, namespace) = (self.text, Some(self.param("namespace")).filter(|id| *id != "*").unwrap_or_default());
+        let text = self.text;
+        let namespace = Some(self.param("namespace")).filter(|id| *id != "*").unwrap_or_default();
         let reads = |kind| self.principal.reads_some(kind, None);
         let of_namespace = |path| url(path, [("namespace", namespace)]);
         let all = [
@@ -90,12 +92,12 @@ pub(super) fn url<'a>(path: &str, query: impl IntoIterator<Item = (&'a str, &'a 
     if query.is_empty() { path.to_owned() } else { format!("{path}?{query}") }
 }
 
-/// The page of a service.
+/// The URL of a service's page in the console.
 pub(super) fn service_url(namespace: &str, group: &str, service: &str) -> String {
     url("/console/service", [("namespace", namespace), ("group", group), ("service", service)])
 }
 
-/// A duration in its greatest unit.
+/// Formats a duration in the language of `text`, rounded down to its greatest unit, such as `3 min`.
 pub(super) fn duration(text: &Texts, millis: Millis) -> String {
     let units = [(86_400_000, text.days), (3_600_000, text.hours), (60_000, text.minutes), (1_000, text.seconds)];
     match units.into_iter().find(|(length, _)| millis >= *length) {
@@ -126,7 +128,8 @@ pub(super) struct Pager {
 }
 
 impl Pager {
-    /// The page `number` of a list of `entries`, whose URLs have `query` and the number of the page.
+    /// Builds the links to the previous and the next page for page `number`, from 1, of a list with `entries` entries.
+    /// They lead to `path`, with `query` and the parameter `page`.
     pub(super) fn new(path: &str, query: &[(&str, &str)], number: usize, entries: usize) -> Self {
         let count = entries.div_ceil(PAGE_SIZE).max(1);
         let link = |number: usize| url(path, query.iter().copied().chain([("page", number.to_string().as_str())]));

@@ -77,7 +77,8 @@ pub(super) struct UndoForm<'a> {
 }
 
 impl HistoryView {
-    /// The newest events of these services. None if the nodes record nothing.
+    /// Fetches the newest [`LATEST`] events that match `query`, the parameters of `/roster/v1/explain`. `None` if this
+    /// node's flight recorder is off.
     pub(super) async fn latest<'a>(
         visit: &Visit,
         query: impl IntoIterator<Item = (&'a str, &'a str)>,
@@ -90,15 +91,19 @@ impl HistoryView {
         }))
     }
 
-    /// Keeps the earlier values only for changes that are still in effect, and that the visitor may take back.
+    /// Decides which events get an undo button: keeps `before` only for changes that are still in effect, and that the
+    /// visitor may take back.
     fn with_undo(mut self, visit: &Visit) -> Self {
-        let (mut replaced, mut inherited) = (BTreeSet::new(), BTreeSet::new());
+        let mut replaced = BTreeSet::new();
+        let mut inherited = BTreeSet::new();
         for one in self.events.iter_mut().rev() {
             let (Some(namespace), Some(group), Some(service)) = (&one.namespace, &one.group, &one.service) else {
                 continue;
             };
             let instance = (namespace.clone(), group.clone(), service.clone(), one.ip.clone(), one.port);
-            inherited.extend((one.event == "inherited").then(|| instance.clone()));
+            if one.event == "inherited" {
+                inherited.insert(instance.clone());
+            }
             let ended: &[&str] = match one.event.as_str() {
                 "ended" if !inherited.remove(&instance) => &["weight", "enabled", "drained"],
                 "ended" | "registered" | "undrained" => &["drained"],
@@ -112,16 +117,17 @@ impl HistoryView {
         self
     }
 
-    /// Whether more about the newest event may be known soon.
+    /// Whether the newest event is so recent that acknowledgements of subscribers may still be added to it.
     pub(super) fn is_young(&self) -> bool {
         self.events.last().is_some_and(|event| self.now.saturating_sub(event.at) < YOUNG)
     }
 
-    /// Nodes that may know more.
+    /// The nodes that are silent or down, and whose events the history therefore lacks.
     fn missing(&self) -> Vec<&String> {
         self.silent_nodes.iter().chain(&self.down_nodes).collect()
     }
 
+    /// The time since which events are recorded, as text.
     fn begins(&self) -> String {
         moment(self.begins)
     }
@@ -146,11 +152,13 @@ impl EventRow {
         moment(self.at)
     }
 
-    /// Identifies it on the page. So a button never moves to another event while the page changes.
+    /// Identifies the event on the page, so that a live update never moves a button to another event.
     pub(super) fn key(&self) -> String {
         format!("{} {} {:?}", self.at, self.event, self.instance().map(|(_, href)| href))
     }
 
+    /// The request behind the event's undo button: it ends a drain, or restores overridden values. None if nothing can
+    /// be undone.
     pub(super) fn undo(&self) -> Option<UndoForm<'_>> {
         let names = [&self.namespace, &self.group, &self.service, &self.ip, &self.cluster_name].map(Option::as_deref);
         let mut texts: Vec<_> = ["namespace", "group", "service", "ip", "cluster"]
@@ -167,15 +175,18 @@ impl EventRow {
         Some(UndoForm { path: "/roster/v1/instances/override", texts, literals })
     }
 
-    /// The service, and its page.
+    /// The name and the console URL of the event's service. `None` if the event is about no service.
     pub(super) fn service(&self) -> Option<(&str, String)> {
-        let (namespace, group, service) = (self.namespace.as_ref()?, self.group.as_ref()?, self.service.as_ref()?);
+        let namespace = self.namespace.as_ref()?;
+        let group = self.group.as_ref()?;
+        let service = self.service.as_ref()?;
         Some((service, service_url(namespace, group, service)))
     }
 
-    /// The address of the instance, and its own history.
+    /// The address of the event's instance, and the URL of its history. `None` if the event is about no instance.
     pub(super) fn instance(&self) -> Option<(String, String)> {
-        let (ip, port) = (self.ip.as_ref()?, self.port?);
+        let ip = self.ip.as_ref()?;
+        let port = self.port?;
         let names = ServiceNames {
             namespace: self.namespace.as_ref()?,
             group: self.group.as_ref()?,
@@ -199,21 +210,24 @@ struct HistoryPage<'a> {
     clients: Option<ClientListView>,
 }
 
-/// The page of everything at an IP address.
+/// The URL of the history of all instances at an IP address.
 pub(super) fn address_url(ip: &str) -> String {
     url("/console/history", [("ip", ip)])
 }
 
-/// `GET /console/history?namespace=&group=&service=&ip=&port=`: the history of a service, of an instance, or of an address with all
-/// services on it. Without parameters it is the history of everything.
+/// `GET /console/history?namespace=&group=&service=&ip=&port=`: the history of a service, of an instance, or of an
+/// address with all services on it. Without parameters it is the history of everything.
 pub(super) async fn show(visit: &Visit) -> PageResult {
-    let (names, ip, port) = (ServiceNames::of(visit), visit.param("ip"), visit.param("port"));
+    let names = ServiceNames::of(visit);
+    let ip = visit.param("ip");
+    let port = visit.param("port");
     let query = names.query().into_iter().chain([("ip", ip), ("port", port), ("limit", ASKED)]);
     let is_address = names.service.is_empty() && !ip.is_empty();
     let clients = async {
-        match is_address {
-            true => visit.ask::<ClientListView>("/roster/v1/clients", [("ip", ip)]).await.map(Some),
-            false => Ok(None),
+        if is_address {
+            visit.ask::<ClientListView>("/roster/v1/clients", [("ip", ip)]).await.map(Some)
+        } else {
+            Ok(None)
         }
     };
     let (history, clients) = tokio::join!(visit.ask::<HistoryView>("/roster/v1/explain", query), clients);

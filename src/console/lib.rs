@@ -1,8 +1,15 @@
 //! The web console: pages for people who operate a registry.
 //!
-//! The console is a client of the public API. To render a page, it sends requests to the handlers of the API in the same process,
-//! with the login of the visitor (`visit.rs`). So it can show and change nothing that the API does not allow. Changes are requests
-//! of the browser to the API (`assets/console.js`). Pages have no state: each one is in its URL.
+//! A browser asks for `/console/service?service=orders`. [`router`] passes the request to `visit.rs`, which
+//! authenticates the session cookie or redirects to the login page, and chooses the language. `service.rs` then asks
+//! the API for the instances, subscribers and history of the service, and fills `templates/service.html`, with the
+//! navigation from `frame.rs`. If the API refuses a request, the visitor gets an error page instead. Either response
+//! leaves with the security headers.
+//!
+//! The console is a client of the public API. To render a page, it sends requests to the handlers of the API in the
+//! same process, with the login of the visitor (`visit.rs`). So it can show and change nothing that the API does not
+//! allow. Changes are requests of the browser to the API (`assets/console.js`). Pages have no state: each one is in its
+//! URL.
 
 mod accounts;
 mod assets;
@@ -91,7 +98,8 @@ impl Console {
 
 /// Adds the console to the public API. The root and the context path show its first page.
 pub fn router(mut router: Router, authorizer: Arc<Authorizer>, settings: &HttpSettings) -> Router {
-    let (context, timeout) = (&settings.context, settings.timeout);
+    let context = &settings.context;
+    let timeout = settings.timeout;
     let console = Arc::new(Console { api: router.clone(), authorizer });
     let handler = |respond: Box<dyn Fn(Arc<Console>, Request) -> BoxFuture<'static, Response> + Send + Sync>| {
         let console = console.clone();
@@ -124,7 +132,8 @@ pub fn router(mut router: Router, authorizer: Arc<Authorizer>, settings: &HttpSe
     router.with_state(())
 }
 
-/// Adds the timeout and the security headers.
+/// Awaits a response of the console, or answers with status 408 after `timeout`. Adds the security headers, and forbids
+/// caching.
 async fn protected(timeout: Duration, response: BoxFuture<'static, Response>) -> Response {
     let mut response = in_time(timeout, response).await;
     for (name, value) in [

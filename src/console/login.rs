@@ -30,20 +30,23 @@ struct LoginPage<'a> {
 /// Limit for the form of the login page, in bytes.
 const FORM_BYTES: usize = 16 * 1024;
 
-fn shown(status: StatusCode, page: &LoginPage<'_>) -> Response {
+/// Renders the login page as a response with this status.
+fn render_login(status: StatusCode, page: &LoginPage<'_>) -> Response {
     match page.render() {
         Ok(page) => (status, Html(page)).into_response(),
         Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
     }
 }
 
-/// A page of the console. Anything else becomes the first page, so that a link to the login cannot lead to another site.
+/// Returns the redirect target `to` if it is a page of the console, and the overview otherwise. So a link to the login
+/// cannot lead to another site.
 fn inside(to: &str) -> &str {
     let is_inside = to.starts_with(ROOT) && to.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'\\');
     if is_inside { to } else { ROOT }
 }
 
-/// Users who may read only other namespaces than the default one begin there.
+/// The page after a login: the overview, unless the user may not read services in the default namespace. Then it is the
+/// list of services or of configs, whichever the user may read.
 fn first_page(user: &Principal) -> &'static str {
     match [ResourceKind::Services, ResourceKind::Configs].map(|kind| user.reads_some(kind, None)) {
         _ if user.reads_some(ResourceKind::Services, Some(DEFAULT_NAMESPACE)) => ROOT,
@@ -53,7 +56,7 @@ fn first_page(user: &Principal) -> &'static str {
     }
 }
 
-/// `GET /console/login?to=`
+/// `GET /console/login?to=`: the login form. Redirects to the page `to` at once if authentication is off.
 pub(super) fn show(console: &Console, request: &Request<Body>) -> Response {
     let params = params(request.uri());
     let to = params.iter().find(|(name, _)| name == "to").map_or("", |(_, to)| to.as_str());
@@ -61,7 +64,7 @@ pub(super) fn show(console: &Console, request: &Request<Body>) -> Response {
         return Redirect::to(inside(to)).into_response();
     }
     let text = Texts::for_browser(request.headers());
-    shown(StatusCode::OK, &LoginPage { text, assets: Assets::get(), to: inside(to), user: "", error: "" })
+    render_login(StatusCode::OK, &LoginPage { text, assets: Assets::get(), to: inside(to), user: "", error: "" })
 }
 
 /// `POST /console/login`: asks the API for a token, and keeps it in a cookie.
@@ -72,7 +75,7 @@ pub(super) async fn log_in(console: Arc<Console>, request: Request<Body>) -> Res
         .map(|field| form_urlencoded::parse(&form).find(|(name, _)| name == field).unwrap_or_default().1.into_owned());
     let text = Texts::for_browser(&headers);
     let again = |status, error: &str| {
-        shown(status, &LoginPage { text, assets: Assets::get(), to: inside(&to), user: &username, error })
+        render_login(status, &LoginPage { text, assets: Assets::get(), to: inside(&to), user: &username, error })
     };
     if !is_from_own_page(&uri, &headers) {
         return again(StatusCode::FORBIDDEN, text.other_site);
@@ -88,7 +91,7 @@ pub(super) async fn log_in(console: Arc<Console>, request: Request<Body>) -> Res
     let login: Value = serde_json::from_slice(&body.unwrap_or_default()).unwrap_or_default();
     match login["accessToken"].as_str() {
         Some(token) if status.is_success() => {
-            let cookie = session(token, LIFETIME, &headers);
+            let cookie = session_cookie(token, LIFETIME, &headers);
             let user = console.authorizer.authenticate_token(Credentials::Token(token), ClientAddress::of(&extensions));
             let to = if inside(&to) == ROOT { first_page(&user) } else { inside(&to) };
             ([(header::SET_COOKIE, cookie)], Redirect::to(to)).into_response()
@@ -107,17 +110,18 @@ pub(super) async fn log_out(console: Arc<Console>, request: Request<Body>) -> Re
     let request = Request::post("/roster/v1/access/logout").extension(ClientAddress(ClientAddress::of(&extensions)));
     let request = request.header("accesstoken", session_token(&headers).unwrap_or_default()).body(Body::empty());
     let (status, _) = console.call(request.expect("the token comes from a header")).await;
-    let (cookie, text) = ([(header::SET_COOKIE, session("", 0, &headers))], Texts::for_browser(&headers));
+    let cookie = [(header::SET_COOKIE, session_cookie("", 0, &headers))];
+    let text = Texts::for_browser(&headers);
     if status.is_server_error() {
         let page = LoginPage { text, assets: Assets::get(), to: ROOT, user: "", error: text.logout_failed };
-        return (cookie, shown(status, &page)).into_response();
+        return (cookie, render_login(status, &page)).into_response();
     }
     (cookie, Redirect::to("/console/login")).into_response()
 }
 
-/// The cookie with a token. With TLS browsers send it only with TLS. The page says whether it was loaded with TLS, also behind a
-/// proxy.
-fn session(token: &str, seconds: u64, headers: &HeaderMap) -> String {
+/// The `Set-Cookie` value that stores a token for `seconds`. The cookie is `Secure` if `Origin` or `Referer` shows that
+/// the page was loaded over TLS, which also works behind a proxy.
+fn session_cookie(token: &str, seconds: u64, headers: &HeaderMap) -> String {
     let page = [header::ORIGIN, header::REFERER].into_iter().find_map(|name| headers.get(name));
     let secure = if page.is_some_and(|page| page.as_bytes().starts_with(b"https:")) { "; Secure" } else { "" };
     format!("{SESSION_COOKIE}={token}; Path=/; Max-Age={seconds}; HttpOnly; SameSite=Lax{secure}")
@@ -140,7 +144,7 @@ mod tests {
     #[test]
     fn the_cookie_needs_tls_if_the_page_had_it() {
         let cookie = |origin: &'static str| {
-            session("t", 5, &[(header::ORIGIN, origin.parse().expect("text"))].into_iter().collect())
+            session_cookie("t", 5, &[(header::ORIGIN, origin.parse().expect("text"))].into_iter().collect())
         };
         let common = "roster-session=t; Path=/; Max-Age=5; HttpOnly; SameSite=Lax";
         assert_eq!(cookie("http://127.0.0.1:8848"), common);

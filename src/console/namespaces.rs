@@ -19,7 +19,7 @@ pub(super) struct NamespaceRow {
 }
 
 impl NamespaceRow {
-    /// The page with its services.
+    /// The URL of the list of this namespace's services.
     fn services(&self) -> String {
         url("/console/services", [("namespace", self.id.as_str())])
     }
@@ -37,7 +37,7 @@ struct NamespacesPage<'a> {
     all: Vec<NamespaceRow>,
 }
 
-/// `GET /console/namespaces`
+/// `GET /console/namespaces`: the namespaces in which the visitor may read something.
 pub(super) async fn show(visit: &Visit) -> PageResult {
     let all = all_namespaces(visit).await?;
     Ok(NamespacesPage { frame: visit.frame(Section::Namespaces, visit.text.namespaces), all }.render()?)

@@ -26,12 +26,13 @@ impl OriginsPage<'_> {
         }
     }
 
+    /// Formats a duration in the language of the page. Empty for None.
     fn span(&self, millis: &Option<Millis>) -> String {
         millis.map(|millis| duration(self.frame.text, millis)).unwrap_or_default()
     }
 }
 
-/// `GET /console/origins`
+/// `GET /console/origins`: the status of the migration, of linked sites, and of Kubernetes.
 pub(super) async fn show(visit: &Visit) -> PageResult {
     let all = visit.ask("/roster/v1/origins", [("clients", "true")]).await?;
     Ok(OriginsPage { frame: visit.frame(Section::Origins, visit.text.origins), all }.render()?)

@@ -56,7 +56,8 @@ impl IncidentRow {
         self.services.iter().any(|one| one.outage)
     }
 
-    /// The page of its host, or of its only service.
+    /// The URL of the incident's only service, or else of the history of the host that its services share. `None` if
+    /// there is neither.
     fn href(&self) -> Option<String> {
         if let [one] = self.services.as_slice() {
             Some(one.service.href())
@@ -67,7 +68,8 @@ impl IncidentRow {
 }
 
 impl LossRow {
-    /// Its namespace and its group, unless they are the defaults.
+    /// The prefix for the service's name: its namespace and its group, each followed by ` · `. The default ones are
+    /// left out.
     fn place(&self) -> String {
         let names = [&self.service.namespace, &self.service.group].into_iter();
         names
@@ -91,17 +93,20 @@ struct OverviewPage<'a> {
     history: Option<HistoryView>,
 }
 
-/// `GET /console/`
+/// `GET /console/`: losses, failing services, nodes, graphs and recent events, and for admins the problems of this
+/// node.
 pub(super) async fn show(visit: &Visit) -> PageResult {
     let problems = async {
-        match visit.is_admin {
-            true => visit.ask::<DiagnosisView>("/roster/v1/doctor", [("here", "true"), ("recorded", "false")]).await,
-            false => Ok(DiagnosisView::default()),
+        if visit.is_admin {
+            visit.ask::<DiagnosisView>("/roster/v1/doctor", [("here", "true"), ("recorded", "false")]).await
+        } else {
+            Ok(DiagnosisView::default())
         }
     };
     let failing = [("namespace", "*"), ("failing", "true"), ("size", "20")];
     let failing = visit.ask::<SearchResultView>("/roster/v1/services/search", failing);
-    let (losses, charts) = (visit.ask_if_recorded("/roster/v1/losses", []), Charts::of_cluster(visit));
+    let losses = visit.ask_if_recorded("/roster/v1/losses", []);
+    let charts = Charts::of_cluster(visit);
     let (losses, charts, cluster, failing, problems, history) =
         tokio::join!(losses, charts, ClusterSummary::read(visit), failing, problems, HistoryView::latest(visit, []));
     let failing = failing?;

@@ -30,7 +30,8 @@ struct ProblemsPage<'a> {
     findings: Vec<FindingRow>,
 }
 
-/// `GET /console/problems`. It does not change by itself, because all nodes look for problems.
+/// `GET /console/problems`: the findings of `roster doctor`. The page does not refresh itself, because each request
+/// makes all nodes run their checks.
 pub(super) async fn show(visit: &Visit) -> PageResult {
     let DiagnosisView { findings } = visit.ask("/roster/v1/doctor", []).await?;
     Ok(ProblemsPage { frame: visit.frame(Section::Problems, visit.text.problems), findings }.render()?)

@@ -16,7 +16,8 @@ pub(super) enum SentencePart<'a> {
     Moment(&'a str, String),
 }
 
-/// Splits a sentence of the API.
+/// Splits a sentence of the API into plain text, code between backticks, and UTC times, so that templates can mark them
+/// up.
 pub(super) fn parts(sentence: &str) -> Vec<SentencePart<'_>> {
     let mut all = Vec::new();
     for (number, part) in sentence.split('`').enumerate() {
@@ -26,6 +27,7 @@ pub(super) fn parts(sentence: &str) -> Vec<SentencePart<'_>> {
     all
 }
 
+/// Appends `text` to `all`, with each time such as `2026-12-23 12:03:10 UTC` as a part of its own.
 fn split_moments<'a>(mut text: &'a str, all: &mut Vec<SentencePart<'a>>) {
     const LENGTH: usize = "2026-12-23 12:03:10".len();
     while let Some(end) = text.find(" UTC") {

@@ -102,16 +102,18 @@ impl InstanceRow {
         self.healthy && self.enabled && self.weight > 0.0
     }
 
+    /// Since when the instance has its health status from probes, as text. `None` without such a status.
     fn health_moment(&self) -> Option<String> {
         self.health_since.map(moment)
     }
 
+    /// When the instance was registered, as text. `None` for a persistent instance.
     fn registered(&self) -> Option<String> {
         self.registered_at.map(moment)
     }
 }
 
-/// The address as in a URL.
+/// Formats `ip:port`, with brackets around an IPv6 address.
 pub(super) fn instance_address(ip: &str, port: u16) -> String {
     HostPort { host: ip.into(), port }.to_string()
 }
@@ -125,7 +127,7 @@ pub(super) fn state_of_instance(text: &Texts, enabled: bool, healthy: bool) -> (
     }
 }
 
-/// Where a client is. Its id contains it.
+/// The `host:port` of a client, taken from its id.
 pub(super) fn address_of_client(id: &str) -> String {
     let client = ClientId::from(id);
     let (host, port) = client.host_port();
@@ -157,7 +159,7 @@ impl SubscriberRow {
         address_of_client(&self.client)
     }
 
-    /// For how long it lacks the newest list.
+    /// For how long the subscriber has lacked the newest list. None if it is not late.
     pub(super) fn late_for(&self, text: &Texts) -> Option<String> {
         self.late.map(|millis| duration(text, millis))
     }
@@ -171,6 +173,7 @@ pub(super) struct ServiceNames<'a> {
 }
 
 impl<'a> ServiceNames<'a> {
+    /// Reads the names from the URL. The defaults are the visitor's home namespace and the default group.
     pub(super) fn of(visit: &'a Visit) -> Self {
         let group = Some(visit.param("group")).filter(|group| !group.is_empty()).unwrap_or(DEFAULT_GROUP);
         Self { namespace: visit.namespace(), group, service: visit.param("service") }
@@ -181,22 +184,22 @@ impl<'a> ServiceNames<'a> {
         [("namespace", self.namespace), ("group", self.group), ("service", self.service)]
     }
 
-    /// The page of the service.
+    /// The URL of the service's page.
     pub(super) fn href(&self) -> String {
         url("/console/service", self.query())
     }
 
-    /// The service in the query of a watch.
+    /// The query string, without `?`, with which the browser watches this service for live updates.
     pub(super) fn watch(&self) -> String {
         url("", self.query()).trim_start_matches('?').to_owned()
     }
 
-    /// The page of the history of the service.
+    /// The URL of the service's history.
     pub(super) fn history(&self) -> String {
         url("/console/history", self.query())
     }
 
-    /// The page of the history of one instance.
+    /// The URL of the history of one instance of the service.
     pub(super) fn history_of(&self, ip: &str, port: u16) -> String {
         url("/console/history", self.query().into_iter().chain([("ip", ip), ("port", &port.to_string())]))
     }
@@ -227,9 +230,10 @@ struct ServicePage<'a> {
 }
 
 impl ServicePage<'_> {
-    /// The label of each number, the number, and the section that it counts.
+    /// The counters at the top of the page: the label, the number, and the id of the section with the details.
     fn totals(&self) -> [(&'static str, usize, &'static str); 5] {
-        let (text, InstanceTotalsView { instances, healthy, callable, missing }) = (self.frame.text, &self.all.totals);
+        let text = self.frame.text;
+        let InstanceTotalsView { instances, healthy, callable, missing } = &self.all.totals;
         [
             (text.instances, *instances, "instances"),
             (text.healthy, *healthy, "instances"),
@@ -240,10 +244,13 @@ impl ServicePage<'_> {
     }
 }
 
-/// `GET /console/service?namespace=&group=&service=&address=&page=`
+/// `GET /console/service?namespace=&group=&service=&address=&page=`: the instances, subscribers, dependencies and
+/// history of a service. For a service that is gone it shows only the history, if there is one.
 pub(super) async fn show(visit: &Visit) -> PageResult {
-    let (names, address) = (ServiceNames::of(visit), visit.param("address"));
-    let (number, size) = (visit.page_number(), PAGE_SIZE.to_string());
+    let names = ServiceNames::of(visit);
+    let address = visit.param("address");
+    let number = visit.page_number();
+    let size = PAGE_SIZE.to_string();
     let wanted = number.to_string();
     let query = names.query().into_iter().chain([("address", address), ("pageNo", &wanted), ("pageSize", &size)]);
     let (all, readers, dependencies, charts, history) = tokio::join!(

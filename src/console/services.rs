@@ -47,7 +47,8 @@ impl SearchResultView {
 }
 
 impl ServiceTotalsView {
-    /// The label of each number, the number, and the filter of the list behind it.
+    /// The counters of services and instances: the label, the formatted number, and the query parameter that filters
+    /// the list of services to match.
     pub(super) fn rows(&self, text: &Texts) -> [(&'static str, String, &'static str); 4] {
         [
             (text.services, grouped(self.services), ""),
@@ -74,26 +75,28 @@ pub(super) struct ServiceRow {
 }
 
 impl ServiceRow {
-    /// Its page.
+    /// The URL of the service's page.
     pub(super) fn href(&self) -> String {
         service_url(&self.namespace, &self.group, &self.name)
     }
 
     /// Its state in a word, and the class of its color.
     pub(super) fn state(&self, text: &Texts) -> (&'static str, &'static str) {
-        match self.vanished && self.lost == 0 {
-            true => (text.vanished, "idle"),
-            false => state(text, [self.instances, self.healthy, self.callable], self.lost > 0),
+        if self.vanished && self.lost == 0 {
+            (text.vanished, "idle")
+        } else {
+            state(text, [self.instances, self.healthy, self.callable], self.lost > 0)
         }
     }
 
-    /// Its unhealthy instances, if the search names them: the address, and the page of its history.
+    /// The address of each unhealthy instance, and the URL of its history. Empty unless the search asked for unhealthy
+    /// instances.
     pub(super) fn unhealthy(&self) -> impl Iterator<Item = (String, String)> {
         let names = ServiceNames { namespace: &self.namespace, group: &self.group, service: &self.name };
         self.unhealthy.iter().map(move |one| (one.host_port(), names.history_of(&one.ip, one.port)))
     }
 
-    /// What was found, if it is not the name.
+    /// The text that matched the search, such as an address. None if the name of the service shows the match already.
     pub(super) fn found(&self) -> Option<&str> {
         self.matching.as_deref().filter(|found| !self.name.to_lowercase().contains(found))
     }
@@ -115,7 +118,7 @@ pub(super) fn state(
     }
 }
 
-/// The IP address that somebody searches for, with or without a port.
+/// The IP address, if the whole search text is an IP address or `ip:port`.
 fn ip_in(words: &str) -> Option<String> {
     let ip = words.parse::<SocketAddr>().map(|address| address.ip()).or_else(|_| words.parse::<IpAddr>());
     ip.ok().map(|ip| ip.to_string())
@@ -143,27 +146,29 @@ struct ServicesPage<'a> {
     next: Option<String>,
 }
 
-/// `GET /console/services?namespace=&text=&failing=&unhealthy=&after=`
+/// `GET /console/services?namespace=&text=&failing=&unhealthy=&after=`: one page of the matching services. The first
+/// page of a search also has matching clients and configs.
 pub(super) async fn show(visit: &Visit) -> PageResult {
-    let (namespace, words) = (visit.namespace(), visit.param("text"));
-    // It may begin or end with a space.
+    let namespace = visit.namespace();
+    let words = visit.param("text");
+    // Not `param`, which trims: the cursor may begin or end with a space.
     let after = visit.all("after").next().unwrap_or_default();
     let [failing, unhealthy] =
         ["failing", "unhealthy"].map(|name| if visit.param(name).is_empty() { "" } else { "true" });
     let query = [("namespace", namespace), ("text", words), ("failing", failing), ("unhealthy", unhealthy)];
     let asked = query.into_iter().chain([("after", after)]);
     let clients = async {
-        match words.is_empty() || !after.is_empty() {
-            true => Ok(None),
-            false => visit.ask::<ClientListView>("/roster/v1/clients", [("text", words)]).await.map(Some),
+        if words.is_empty() || !after.is_empty() {
+            Ok(None)
+        } else {
+            visit.ask::<ClientListView>("/roster/v1/clients", [("text", words)]).await.map(Some)
         }
     };
     let configs = async {
-        match words.is_empty() || !after.is_empty() {
-            true => Ok(Vec::new()),
-            false => {
-                visit.ask("/roster/v1/configs", [("namespace", namespace), ("words", words), ("limit", CONFIGS)]).await
-            }
+        if words.is_empty() || !after.is_empty() {
+            Ok(Vec::new())
+        } else {
+            visit.ask("/roster/v1/configs", [("namespace", namespace), ("words", words), ("limit", CONFIGS)]).await
         }
     };
     let found = visit.ask::<SearchResultView>("/roster/v1/services/search", asked);

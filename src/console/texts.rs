@@ -309,6 +309,8 @@ texts! {
     exported: "Exported", "已导出";
     read_only: "read-only", "只读";
     differences: "Differences", "差异";
+    blockers: "Blockers", "阻碍";
+    failovers: "Services whose callers get this site", "调用方正在使用此站点的服务";
     on_nacos: "Clients on Nacos", "仍在 Nacos 上的客户端";
     changed_in: "Configurations are changed in", "配置的修改位置：";
     switch_configs: "Change configurations in Roster", "改为在 Roster 中修改配置";

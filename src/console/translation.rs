@@ -1,4 +1,5 @@
-//! Translates the errors of the API for Chinese pages. The API itself answers in English, because Nacos clients read its texts.
+//! Translates the errors of the API for Chinese pages. The API itself answers in English, because Nacos clients read
+//! its texts.
 
 use axum::{extract::Request, http::StatusCode};
 
@@ -55,7 +56,8 @@ const CHINESE: [(&str, &str); 41] = [
 /// The texts that the `{}` of a pattern stand for. None if the message does not match.
 fn captures<'a>(pattern: &str, message: &'a str) -> Option<Vec<&'a str>> {
     let mut parts = pattern.split("{}").peekable();
-    let (mut rest, mut found) = (message.strip_prefix(parts.next()?)?, Vec::new());
+    let mut rest = message.strip_prefix(parts.next()?)?;
+    let mut found = Vec::new();
     while let Some(part) = parts.next() {
         let (text, after) =
             if parts.peek().is_some() { rest.split_once(part)? } else { (rest.strip_suffix(part)?, "") };
@@ -65,7 +67,8 @@ fn captures<'a>(pattern: &str, message: &'a str) -> Option<Vec<&'a str>> {
     rest.is_empty().then_some(found)
 }
 
-/// An error of the API in the language of a page. For an unknown one, a sentence about its status comes before the English text.
+/// An error of the API in the language of a page. For an unknown one, a sentence about its status comes before the
+/// English text.
 pub(super) fn translate(text: &Texts, status: StatusCode, message: &str) -> String {
     if text.code != "zh" {
         return message.to_owned();
@@ -121,7 +124,7 @@ mod tests {
             AccessError::TooMany(9).into(),
             ResourceError.into(),
             check_new_password("short").expect_err("too short").into(),
-            ServiceKey::new("a.b", "", "").expect_err("illegal").into(),
+            ServiceKey::new("a/b", "", "").expect_err("illegal").into(),
             GroupError::Busy.into(),
             GroupError::Unavailable("no leader".into()).into(),
             GroupError::Unknown("no answer".into()).into(),

@@ -82,7 +82,9 @@ pub(super) fn params(uri: &Uri) -> Vec<(String, String)> {
 }
 
 impl Visit {
-    /// Authenticates the visitor. The error is a redirect or a refusal.
+    /// Authenticates the visitor by the session cookie, and chooses the language. `Err` is the response to send instead
+    /// of the page: a redirect to the login, status 503, or a redirect that moves the parameter `language` into a
+    /// cookie.
     fn new(console: &Arc<Console>, parts: &Parts) -> Result<Self, Box<Response>> {
         let mut params = params(&parts.uri);
         if let Some(chosen) = params.extract_if(.., |(name, _)| name == "language").last() {
@@ -97,7 +99,7 @@ impl Visit {
         let principal = console.authorizer.authenticate_token(login, ClientAddress::of(&parts.extensions));
         let principal = principal.with_agent(agent(&parts.headers));
         let authorized = match token {
-            // Nobody refuses somebody who is about to log in, so the audit trail does not have it.
+            // A visitor without a token is about to log in. Skip the check, so that no refusal is recorded.
             None if console.authorizer.mode() == AuthMode::On => Err(AuthError::NoLogin),
             _ => principal.require_login(OperationId::GetCluster),
         };
@@ -140,7 +142,7 @@ impl Visit {
         self.params.iter().filter(move |(key, _)| key == name).map(|(_, value)| value.as_str())
     }
 
-    /// The id of the namespace that the page is about.
+    /// The parameter `namespace`, or the visitor's home namespace if it is missing.
     pub(super) fn namespace(&self) -> &str {
         Some(self.param("namespace")).filter(|given| !given.is_empty()).unwrap_or(&self.home)
     }
@@ -157,7 +159,8 @@ impl Visit {
         service.is_ok_and(|service| self.principal.filter(OperationId::OverrideInstance, service).is_some())
     }
 
-    /// Finds the first namespace in which the visitor may read services, or else configs.
+    /// Sets `home`, the namespace for URLs that name none. It stays the default namespace if the visitor may read
+    /// services there. Otherwise it is the first one in which the visitor may read services, or else configs.
     async fn find_home(&mut self) {
         if self.principal.reads_some(ResourceKind::Services, Some(DEFAULT_NAMESPACE)) {
             return;
@@ -170,12 +173,12 @@ impl Visit {
         }
     }
 
-    /// The number of the page of a list, from 1.
+    /// The parameter `page` of a paged list, from 1. It is 1 if the parameter is missing or invalid.
     pub(super) fn page_number(&self) -> usize {
         self.param("page").parse().unwrap_or(1).max(1)
     }
 
-    /// What the API answers this visitor to a GET request.
+    /// Sends a GET request to the API with the visitor's permissions, and parses the response.
     pub(super) async fn ask<'a, T: DeserializeOwned>(
         &self,
         path: &str,
@@ -184,7 +187,8 @@ impl Visit {
         T::deserialize(&self.get(url(path, query)).await?).map_err(|error| broken(path, &error))
     }
 
-    /// Like [`Visit::ask`], for operations that need the flight recorder. None if it is off.
+    /// Calls the API like [`Visit::ask`], but returns `None` for status 404, by which operations report that the flight
+    /// recorder is off.
     pub(super) async fn ask_if_recorded<'a, T: DeserializeOwned>(
         &self,
         path: &str,
@@ -205,7 +209,8 @@ impl Visit {
         T::deserialize(&self.get(url(path, query)).await?["data"]).map_err(|error| broken(path, &error))
     }
 
-    /// Parses into a `Value`, so that the JSON parser is not compiled again for each type of response.
+    /// Sends a GET request to the API in this process, as the visitor. Returns a `Value`, so that the JSON parser is
+    /// not compiled again for each type of response.
     async fn get(&self, url: String) -> Result<Value, PageError> {
         let mut request = Request::get(&url).body(Body::empty()).map_err(|error| broken(&url, &error))?;
         *request.headers_mut() = self.headers.clone();
@@ -219,6 +224,8 @@ impl Visit {
     }
 }
 
+/// The error for a call of `path` that failed inside the console, for example because the response has an unexpected
+/// form.
 fn broken(path: &str, error: &dyn std::fmt::Display) -> PageError {
     PageError::Page(format!("{path}: {error}"))
 }
@@ -237,7 +244,8 @@ struct ErrorPage<'a> {
     message: &'a str,
 }
 
-/// Answers a request for a page.
+/// Answers a request for a page: authenticates the visitor, calls `render`, and turns its error into a translated error
+/// page.
 pub(super) async fn serve(console: Arc<Console>, request: Request<Body>, render: Renderer) -> Response {
     let mut visit = match Visit::new(&console, &request.into_parts().0) {
         Ok(visit) => visit,

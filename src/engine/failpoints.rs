@@ -45,7 +45,7 @@ impl Bug {
         *PLANTED == self.as_ref()
     }
 
-    /// Whether a rare bug appears this time.
+    /// Whether to trigger a rare bug now: true on every 20th call if the bug is planted, and never otherwise.
     pub(crate) fn shows(self) -> bool {
         self.is_planted() && TIMES.fetch_add(1, Relaxed) % RARELY == RARELY - 1
     }

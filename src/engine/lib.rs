@@ -1,6 +1,10 @@
 //! The registry as plain data: no sockets, files, clocks or tasks, so all of it runs in the simulator.
 //!
-//! Start in `node/`, the only entry point: `handle(now, input)` and `poll(now)`.
+//! Follow one registration. The runtime passes it to [`node::Node::handle`], the only entry point, together with the
+//! time. The node stores the instance in the registry, which reports what changed. The push engine flags the service as
+//! dirty, and Distro gives the publication a new version and schedules a sync task for each member. Then `handle`
+//! returns, and nothing has been sent yet. At [`node::Node::next_deadline`] the runtime calls [`node::Node::poll`].
+//! That reads the current state of everything flagged, and returns the pushes and the messages to send.
 //!
 //! - `distro/` replicates ephemeral instances with delayed sync tasks, and hashes clients to their responsible nodes.
 //! - `membership/` has the failure detector.

@@ -112,9 +112,13 @@ impl Action {
     }
 }
 
-/// What a permission is for: `namespace:group:naming/service` or `namespace:group:config/config`. In each part, `*` stands for any text.
+/// What a permission is for: `namespace:group:naming/service` or `namespace:group:config/config`. In each part, `*`
+/// stands for any text.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Resource(CompactString);
+
+/// The longest text of a [`Resource`].
+const MAX_RESOURCE_BYTES: usize = 512;
 
 /// The text is not a resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
@@ -130,7 +134,7 @@ impl std::str::FromStr for Resource {
     fn from_str(text: &str) -> Result<Self, ResourceError> {
         let resource = Self(text.into());
         let (_, group, _) = resource.parts();
-        if group.is_empty() || text.len() > 512 { Err(ResourceError) } else { Ok(resource) }
+        if group.is_empty() || text.len() > MAX_RESOURCE_BYTES { Err(ResourceError) } else { Ok(resource) }
     }
 }
 
@@ -159,8 +163,8 @@ impl Resource {
         &self.0
     }
 
-    /// The patterns for namespace, group, and kind with name. Names may contain `:`, but no `/`. Missing parts stand for all if
-    /// the text ends with `*`.
+    /// The patterns for namespace, group, and kind with name. Names may contain `:`, but no `/`. Missing parts stand
+    /// for all if the text ends with `*`.
     fn parts(&self) -> (&str, &str, &str) {
         let Some((namespace, rest)) = self.0.split_once(':') else {
             return if self.0 == "*" { ("*", "*", "*") } else { (&self.0, "", "") };
@@ -173,19 +177,22 @@ impl Resource {
         }
     }
 
-    /// Whether this resource contains some services or configs of a namespace. Without a namespace: of any.
+    /// Whether this resource can match any service or config (`kind`) in a namespace, whatever its group and name.
+    /// `None` stands for any namespace.
     pub fn touches(&self, kind: ResourceKind, namespace: Option<&str>) -> bool {
         let (own_namespace, _, own) = self.parts();
         let own_namespace = if own_namespace.is_empty() { DEFAULT_NAMESPACE } else { own_namespace };
         (own == "*" || own.starts_with(kind.prefix())) && namespace.is_none_or(|id| matches_pattern(own_namespace, id))
     }
 
-    /// The namespace that it names. None if that is a pattern.
+    /// The one namespace that the resource names. `None` if that part has a `*`, or is empty (which matches the default
+    /// namespace).
     pub fn namespace(&self) -> Option<&str> {
         Some(self.parts().0).filter(|id| !id.is_empty() && !id.contains('*'))
     }
 
-    /// Whether this resource contains a service or a config. `*` as group or as name means all of them.
+    /// Whether the patterns of this resource match a service or a config. An argument `*` asks for all namespaces,
+    /// groups or names, so only a pattern that allows all of them matches it.
     pub fn contains(&self, kind: ResourceKind, namespace: &str, group: &str, name: &str) -> bool {
         let (own_namespace, own_group, own) = self.parts();
         let own_namespace = if own_namespace.is_empty() { DEFAULT_NAMESPACE } else { own_namespace };
@@ -217,8 +224,8 @@ pub struct TokenKeys {
     pub current: Box<[u8]>,
     /// Keys whose tokens are still valid, and until when, in milliseconds since 1970.
     pub previous: Vec<(Box<[u8]>, Millis)>,
-    /// Users that were deleted or got another password. Their tokens from Nacos are refused, because these do not say which
-    /// password they are for.
+    /// Users that were deleted or got another password. Their tokens from Nacos are refused, because these do not say
+    /// which password they are for.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub changed_users: BTreeSet<CompactString>,
 }
@@ -264,7 +271,8 @@ pub enum AccessOperation {
 }
 
 impl AccessOperation {
-    /// The user or the role that it changes, for people.
+    /// Names the user or role that the operation changes, such as `role dev of user bob`. `None` for changes of token
+    /// keys.
     pub fn subject(&self) -> Option<String> {
         Some(match self {
             Self::CreateUser(user) | Self::CreateFirstAdmin(user) | Self::SetPassword(user) => {
@@ -282,12 +290,13 @@ impl AccessOperation {
     }
 }
 
-/// Checks the name of a new user or role. The error is for people.
+/// Fails if the name of a new user or role is blank or too long, or has a colon or a newline. The error is a message
+/// for people, which calls the parameter `what`.
 pub fn check_account_name(what: &str, name: &str) -> Result<(), String> {
     // HTTP Basic separates the name from the password with a colon.
-    let most = super::limits::ACCOUNT_NAME;
-    let is_legal = !name.trim().is_empty() && name.len() <= most && !name.contains([':', '\n']);
-    if is_legal { Ok(()) } else { Err(format!("{what} must have 1 to {most} bytes and no colon")) }
+    let limit = super::limits::ACCOUNT_NAME;
+    let is_legal = !name.trim().is_empty() && name.len() <= limit && !name.contains([':', '\n']);
+    if is_legal { Ok(()) } else { Err(format!("{what} must have 1 to {limit} bytes and no colon")) }
 }
 
 /// Why a change of users, roles or permissions is refused.

@@ -12,7 +12,8 @@ pub struct Attributes {
     pub agent: CompactString,
     /// The application. May be empty.
     pub app: CompactString,
-    /// The IP address that a client with a connection names as its own. It stays the same behind any proxy. May be empty.
+    /// The IP address that a client with a connection names as its own. It stays the same behind any proxy. May be
+    /// empty.
     pub host: CompactString,
 }
 
@@ -35,7 +36,7 @@ pub enum Sdk {
 }
 
 impl Sdk {
-    /// The SDK that names itself like this, for example `Nacos-Java-Client:v2.5.1`.
+    /// The SDK family of a user agent such as `Nacos-Java-Client:v2.5.1`. [`Sdk::Other`] if it is not recognized.
     pub fn of(agent: &str) -> Self {
         match agent.strip_prefix("Nacos-").and_then(|rest| rest.split_once("-Client")) {
             Some(("Java", _)) => Self::Java,
@@ -53,17 +54,19 @@ impl Sdk {
     }
 }
 
+/// Truncates a text from a client to [`limits::CLIENT_WORDS`] bytes, at a character boundary.
 fn cut(text: &str) -> CompactString {
     text[..text.floor_char_boundary(limits::CLIENT_WORDS)].into()
 }
 
 impl Attributes {
-    /// Cuts long texts, because they are kept as long as the client exists.
+    /// The attributes of a client with this SDK and application. Long texts are truncated, because they are kept as
+    /// long as the client exists.
     pub fn new(agent: &str, app: &str) -> Self {
         Self { agent: cut(agent), app: cut(app), host: CompactString::default() }
     }
 
-    /// The same on a host.
+    /// Adds the IP address that the client reports as its own.
     pub fn on_host(self, host: &str) -> Self {
         Self { host: cut(host), ..self }
     }

@@ -113,11 +113,11 @@ pub enum Cause {
     Unknown,
     /// Raft committed it, on request. The requester is known if a person or a tool asked over HTTP.
     Committed(Option<Box<Requester>>),
-    /// The node of the client said so, and perhaps why.
+    /// The node of the client reported the change, with its cause if that is known.
     Told(NodeId, Option<Box<Cause>>),
     /// The client registered something else in its place.
     Instead,
-    /// This node learns what there was before it served. That is no event.
+    /// A starting node loaded existing data. Such changes are not recorded as events.
     Loaded,
     /// The origin of an imported instance said so, or has ended.
     Origin(Box<CompactString>),
@@ -126,12 +126,13 @@ pub enum Cause {
 }
 
 impl Cause {
-    /// The cause of a write of this client.
+    /// The cause to record for a client's write: its origin for an imported instance, and [`Cause::Client`] otherwise.
     pub fn of_write(client: &super::ClientId) -> Self {
         client.origin().map_or(Self::Client, |origin| Self::Origin(Box::new(origin.into())))
     }
 
-    /// Whether another node or all nodes decided it. Then this node has nothing to tell the others.
+    /// Whether a change with this cause came from another node, Raft or the disk, or is made by each node on its own.
+    /// If so, this node must not version and replicate it as its own write.
     pub fn is_replicated(&self) -> bool {
         match self {
             Cause::Client | Cause::Request(_) | Cause::Closed(_) | Cause::Heard | Cause::Silence(_) => false,
@@ -159,7 +160,7 @@ impl Cause {
         }
     }
 
-    /// A word for programs.
+    /// The machine-readable name of the cause, such as `no_heartbeat`.
     pub fn name(&self) -> &'static str {
         match self {
             Cause::Client => "client",
@@ -178,7 +179,8 @@ impl Cause {
         }
     }
 
-    /// The cause as the node of the client knows it, and that node if it is another one.
+    /// Unwraps a cause that another node reported. Returns the original cause, and the reporting node, which is `None`
+    /// if the cause is local.
     pub fn origin(&self) -> (&Cause, Option<NodeId>) {
         match self {
             Cause::Told(node, Some(cause)) => (cause.origin().0, Some(*node)),

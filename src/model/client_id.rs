@@ -12,14 +12,15 @@ use crate::{Address, NodeId, Origin};
 
 /// `<millis>-<node><serial>_<ip>_<port>` for a gRPC connection,
 /// `<ip>:<port>#true` for a client over HTTP (Nacos `IpPortBasedClient`), and
-/// `<ip>:<port>#false` for the publisher of a persistent instance. Consoles parse these forms. An imported instance has the publisher
-/// `import/<origin>/<cluster>#<ip>:<port>`.
+/// `<ip>:<port>#false` for the publisher of a persistent instance. Consoles parse these forms. An imported instance has
+/// the publisher `import/<origin>/<cluster>#<ip>:<port>`.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClientId(arcstr::ArcStr);
 
 impl ClientId {
-    /// The client of a connection that was accepted at `accepted`, in milliseconds since 1970. `serial` counts the connections of
-    /// the node. Time and address alone are not unique: a proxy may use one source port for several destinations.
+    /// The client of a connection that was accepted at `accepted`, in milliseconds since 1970. `serial` counts the
+    /// connections of the node. Time and address alone are not unique: a proxy may use one source port for several
+    /// destinations.
     pub fn connection(node: NodeId, serial: u32, accepted: u64, peer: SocketAddr) -> Self {
         let node = xxh3_64(&node.0.to_le_bytes()) as u32;
         Self(format!("{accepted}-{node:08x}{serial:x}_{}_{}", peer.ip(), peer.port()).into())
@@ -40,14 +41,14 @@ impl ClientId {
         Self(format!("import/{origin}/{cluster}#{ip}:{port}").into())
     }
 
-    /// The origin of the instance that it publishes, if that is imported.
+    /// The name of the origin, if this is the publisher of an imported instance.
     pub fn origin(&self) -> Option<&str> {
         // A client over HTTP chooses how its id begins, but not how it ends.
         let rest = self.0.strip_prefix("import/").filter(|rest| rest.ends_with(|last: char| last.is_ascii_digit()))?;
         Some(rest.split_once('/')?.0)
     }
 
-    /// The same, if the origin is a linked site.
+    /// The name of the linked site, if this is the publisher of an instance imported from one.
     pub fn site(&self) -> Option<&str> {
         self.origin().filter(|origin| Origin::is_site(origin))
     }
@@ -57,7 +58,8 @@ impl ClientId {
         self.0.ends_with("#false")
     }
 
-    /// Whether it is known by its address, so it has no connection whose end removes it.
+    /// Whether the client is identified by an address and has no gRPC connection. True for HTTP clients, and for the
+    /// publishers of persistent and imported instances.
     pub fn is_address(&self) -> bool {
         self.0.contains('#')
     }
@@ -73,7 +75,8 @@ impl ClientId {
         Some(SocketAddr::new(host.parse::<IpAddr>().ok()?, port))
     }
 
-    /// Host and port of the client, in all forms of the id.
+    /// The host and port in the id: the remote end of a connection, or else the address of the instance or subscriber.
+    /// An id of unknown form gives its whole text and port 0.
     pub fn host_port(&self) -> (&str, u16) {
         let parts = match self.0.split_once('#') {
             Some((_, address)) if self.origin().is_some() => address.rsplit_once(':'),

@@ -17,7 +17,8 @@ impl ClusterFilter {
         Self(names.into())
     }
 
-    /// Refuses a list that is too long to be kept.
+    /// Fails if a comma-separated list of clusters has more than `limits::CLUSTERS` bytes. Subscriptions keep the list
+    /// in memory.
     pub fn check_length(list: &str) -> Result<(), ParamError> {
         if list.len() > limits::CLUSTERS { Err(ParamError::Length("clusters", limits::CLUSTERS)) } else { Ok(()) }
     }
@@ -27,7 +28,7 @@ impl ClusterFilter {
         self.0.iter().map(|name| size_of_val(name) + name.len()).sum()
     }
 
-    /// Whether it selects `cluster`.
+    /// Whether the filter selects `cluster`. An empty filter selects all.
     pub fn matches(&self, cluster: &str) -> bool {
         self.0.is_empty() || self.0.binary_search_by(|name| name.as_str().cmp(cluster)).is_ok()
     }

@@ -14,7 +14,7 @@ impl ClusterVersion {
     pub const FIRST: Self = Self(1);
     /// That of Roster 0.2.0. It adds origins, and their instances in messages between nodes.
     pub(crate) const ORIGINS: Self = Self(2);
-    /// The newest that this binary understands. `docs/compatibility.md` lists them all.
+    /// The newest that this binary understands. `docs/reference/compatibility.md` lists them all.
     pub const NEWEST: Self = Self::ORIGINS;
 }
 
@@ -34,7 +34,7 @@ impl fmt::Display for ClusterVersion {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error(
     "the data has cluster version {data}, and the binary understands only versions up to {binary}. Use a newer release of Roster, \
-     or restore a backup from before the upgrade (docs/compatibility.md)"
+     or restore a backup from before the upgrade (docs/reference/compatibility.md)"
 )]
 pub struct BinaryTooOld {
     /// The version of the data.

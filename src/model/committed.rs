@@ -1,7 +1,8 @@
 //! The values in the Raft state machine, with their keys and changes.
 //!
-//! A new kind is a variant of [`CommittedValue`] and of [`CommittedKey`]. `engine/state_machine/apply.rs` says how proposals change it, and
-//! `engine/node/committed.rs` what a change does to the node. The log, the disk and snapshots need no change.
+//! A new kind is a variant of [`CommittedValue`] and of [`CommittedKey`]. `engine/state_machine/apply.rs` says how
+//! proposals change it, and `engine/node/committed.rs` what a change does to the node. The log, the disk and snapshots
+//! need no change.
 
 use bytes::Bytes;
 use compact_str::CompactString;
@@ -172,7 +173,8 @@ impl CommittedValue {
         }
     }
 
-    /// The same value, which shares a long content with its encoding.
+    /// Makes the content of a config point into `encoded`, the encoding of this value, so that it is in memory only
+    /// once. Other values are returned unchanged.
     pub fn sharing(mut self, encoded: &Bytes) -> Self {
         match &mut self {
             CommittedValue::Config(config) => config.content.share(encoded),

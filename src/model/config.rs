@@ -23,9 +23,11 @@ pub struct ConfigKey {
 }
 
 impl ConfigKey {
-    /// Checks the parts. Blank ones are replaced by their defaults, and `id` must not be blank.
+    /// Builds a validated key. A blank namespace or group becomes the default one. Fails if `id` is blank, if a part is
+    /// too long or has illegal characters, or if `id` or `group` is `.` or `..`.
     pub fn new(namespace: &str, group: &str, id: &str) -> Result<Self, ParamError> {
-        let (namespace, group) = (or_default(namespace, DEFAULT_NAMESPACE), or_default(group, DEFAULT_GROUP));
+        let namespace = or_default(namespace, DEFAULT_NAMESPACE);
+        let group = or_default(group, DEFAULT_GROUP);
         check_param(ParamName::Namespace, namespace)?;
         check_param(ParamName::Config, id)?;
         check_param(ParamName::Group, group)?;
@@ -39,7 +41,7 @@ impl ConfigKey {
         }
     }
 
-    /// What comes before all configs of a namespace.
+    /// A key that sorts before all configs of a namespace, as the start of a range.
     pub fn first(namespace: &str) -> Self {
         Self { namespace: namespace.into(), ..Self::default() }
     }
@@ -81,7 +83,7 @@ impl ChangedBy {
         [&self.author, &self.user].into_iter().find(|name| !name.is_empty()).map(CompactString::as_str)
     }
 
-    /// Refuses texts that are too long.
+    /// Fails if the author or the message is too long.
     pub fn check(&self) -> Result<(), ConfigError> {
         ConfigError::check_length("src_user", &self.author, limits::CONFIG_WORDS)?;
         ConfigError::check_length("message", &self.message, limits::CONFIG_MESSAGE)
@@ -106,7 +108,8 @@ impl Audience {
     /// What is before the tag in the name of other gray releases.
     pub const TAG_PREFIX: &str = "tag_";
 
-    /// The audience that a request names with one of these, or with none.
+    /// The audience of a request: a beta for `addresses`, a gray release for `tag`, or all clients if both are empty.
+    /// Fails if both are given, or one is invalid.
     pub fn new(addresses: &str, tag: &str) -> Result<Self, ConfigError> {
         ConfigError::check_length("betaIps", addresses, limits::BETA_ADDRESSES)?;
         match (addresses.trim(), tag.trim()) {
@@ -130,7 +133,7 @@ impl Audience {
         }
     }
 
-    /// Whether a client is in it.
+    /// Whether a client belongs to this audience, by its address or its tag.
     pub fn includes(&self, client: &Recipient) -> bool {
         match self {
             Self::All => true,
@@ -171,9 +174,11 @@ pub struct Config {
 }
 
 impl Config {
-    /// A new content for all clients.
+    /// An uncommitted config for all clients, with its content compressed and hashed. Its serial and revision are 0.
+    /// Does not validate it.
     pub fn new(key: ConfigKey, content: &str, attributes: ConfigAttributes, changed: ChangedBy) -> Self {
-        let (md5, content) = (md5_of(content), ConfigContent::new(content));
+        let md5 = md5_of(content);
+        let content = ConfigContent::new(content);
         Self { key, audience: Audience::All, serial: 0, revision: 0, md5, attributes, changed, content }
     }
 
@@ -182,7 +187,8 @@ impl Config {
         (&self.content, &self.attributes, &self.audience) == (&other.content, &other.attributes, &other.audience)
     }
 
-    /// Refuses an empty content, and attributes that Nacos refuses.
+    /// Fails for an empty content, for attributes that Nacos refuses, and for too long an author or message. Does not
+    /// check the size of the content.
     pub fn check(&self) -> Result<(), ConfigError> {
         if self.content.is_empty() {
             return Err(ConfigError::Invalid("the content is empty".into()));
@@ -224,7 +230,8 @@ pub enum Precondition {
 }
 
 impl Precondition {
-    /// The precondition of a Nacos request. An empty `casMd5` is none.
+    /// The precondition for the `casMd5` of a Nacos request: the config has this MD5 or does not exist. An empty text
+    /// sets no precondition.
     pub fn of_nacos(md5: &str) -> Self {
         if md5.is_empty() { Self::None } else { Self::Md5OrAbsent(md5.into()) }
     }
@@ -256,12 +263,13 @@ pub enum ConfigOperation {
 }
 
 impl ConfigOperation {
-    /// Sets a content, whatever was there before.
+    /// Builds the operation that publishes `config`, without a precondition.
     pub fn publish(config: Config) -> Self {
         Self::Publish { config: Box::new(config), expected: Precondition::None }
     }
 
-    /// Removes a config or stops a gray release, whatever its content is.
+    /// Builds the operation that stops the gray release `gray` or, if that is empty, removes the whole config. It has
+    /// no precondition.
     pub fn remove(key: ConfigKey, gray: &str, by: ChangedBy) -> Self {
         Self::Remove { key, gray: gray.into(), by: Box::new(by), expected: Precondition::None }
     }
@@ -300,15 +308,19 @@ pub enum ConfigError {
     /// An attribute or a gray release is invalid.
     #[error("{0}")]
     Invalid(String),
+    /// The namespace would have more configs than its quota. Never part of an outcome.
+    #[serde(skip)]
+    #[error("namespace {0} may have {1} configs; remove some, or raise the setting `config_quota` of the nodes")]
+    Quota(CompactString, usize),
 }
 
 impl ConfigError {
     /// The text of Nacos for [`ConfigError::Changed`].
     pub const CHANGED_IN_NACOS: &str = "Cas publish fail, server md5 may have changed.";
 
-    /// Refuses a text with more than `most` characters, in the words of Nacos.
-    pub(super) fn check_length(name: &str, text: &str, most: usize) -> Result<(), Self> {
-        if text.chars().count() > most { Err(Self::Invalid(format!("too long {name}, over {most}"))) } else { Ok(()) }
+    /// Refuses a text with more than `limit` characters, in the words of Nacos.
+    pub(super) fn check_length(name: &str, text: &str, limit: usize) -> Result<(), Self> {
+        if text.chars().count() > limit { Err(Self::Invalid(format!("too long {name}, over {limit}"))) } else { Ok(()) }
     }
 }
 

@@ -20,6 +20,7 @@ use crate::{ConfigError, limits};
 pub struct ConfigContent(Bytes);
 
 impl ConfigContent {
+    /// Compresses the text of a config.
     pub(super) fn new(text: &str) -> Self {
         let mut bytes = (text.len() as u32).to_le_bytes().to_vec();
         let mut encoder = DeflateEncoder::new(text.as_bytes(), Compression::new(3));
@@ -27,16 +28,16 @@ impl ConfigContent {
         Self(bytes.into_boxed_slice().into())
     }
 
-    /// The text. Takes time in proportion to its length.
+    /// Decompresses the content on each call, up to `limits::CONFIG_BYTES`. Damaged data gives an empty text.
     pub fn text(&self) -> String {
         // Only `new` makes these bytes, and checksums protect them on the disk.
-        let (mut text, most) =
-            (String::with_capacity(self.len().min(limits::CONFIG_BYTES)), limits::CONFIG_BYTES as u64);
-        let read = DeflateDecoder::new(self.0.get(4..).unwrap_or_default()).take(most).read_to_string(&mut text);
+        let mut text = String::with_capacity(self.len().min(limits::CONFIG_BYTES));
+        let limit = limits::CONFIG_BYTES as u64;
+        let read = DeflateDecoder::new(self.0.get(4..).unwrap_or_default()).take(limit).read_to_string(&mut text);
         read.map(|_| text).unwrap_or_default()
     }
 
-    /// The length of the text in bytes.
+    /// The length of the uncompressed text in bytes. Needs no decompression.
     pub fn len(&self) -> usize {
         self.0.first_chunk().map_or(0, |length| u32::from_le_bytes(*length) as usize)
     }
@@ -46,7 +47,8 @@ impl ConfigContent {
         self.len() == 0
     }
 
-    /// Uses the bytes at the end of an encoded value instead of its own, if they are the same. So they are in memory once.
+    /// Uses the bytes at the end of an encoded value instead of its own, if they are the same. So they are in memory
+    /// once.
     pub(crate) fn share(&mut self, encoded: &Bytes) {
         if encoded.ends_with(&self.0) {
             self.0 = encoded.slice(encoded.len() - self.0.len()..);
@@ -109,17 +111,17 @@ impl ConfigFormat {
         ["text", "yaml", "json", "properties", "xml", "toml", "html"][self as usize]
     }
 
-    /// The format with this name.
+    /// The format with this name, ignoring case and surrounding spaces. `None` for an unknown name.
     pub fn named(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|format| format.name().eq_ignore_ascii_case(name.trim()))
     }
 
-    /// This format, unless it is text. Nacos clients publish that when they name none.
+    /// This format, or `other` if this is `Text`, which is what Nacos clients send when they name no format.
     pub fn or(self, other: Self) -> Self {
         if self == Self::Text { other } else { self }
     }
 
-    /// The format that the extension of a file name suggests.
+    /// The format that the extension of a file name suggests. `Text` if it is missing or unknown.
     pub fn of_file(name: &str) -> Self {
         match name.rsplit_once('.') {
             Some((_, "yml")) => Self::Yaml,
@@ -157,7 +159,8 @@ pub struct ConfigAttributes {
 }
 
 impl ConfigAttributes {
-    /// Completes the attributes of a publication with those that stay from the version before it.
+    /// Takes the application and the tags from the previous version, if the new one does not name them. An empty text
+    /// clears them.
     pub fn inherit(&mut self, before: Option<&Self>) {
         let merge = |own: &mut Option<CompactString>, before: Option<&CompactString>| {
             *own = own.take().or_else(|| before.cloned()).filter(|text| !text.is_empty());
@@ -166,12 +169,13 @@ impl ConfigAttributes {
         merge(&mut self.tags, before.and_then(|before| before.tags.as_ref()));
     }
 
-    /// Each of the tags.
+    /// The comma-separated search tags, trimmed, without empty ones.
     pub fn each_tag(&self) -> impl Iterator<Item = &str> {
         self.tags.iter().flat_map(|tags| tags.split(',')).map(str::trim).filter(|tag| !tag.is_empty())
     }
 
-    /// Applies the limits of Nacos.
+    /// Fails if there are too many tags, if an attribute exceeds its length limit, or if the data key has characters
+    /// that cannot go into an HTTP header.
     pub(super) fn check(&self) -> Result<(), ConfigError> {
         if self.each_tag().count() > limits::CONFIG_TAGS {
             return Err(ConfigError::Invalid(format!("too much config_tags, over {}", limits::CONFIG_TAGS)));
@@ -188,8 +192,8 @@ impl ConfigAttributes {
             ("effect", &self.effect, limits::CONFIG_WORDS),
             ("schema", &self.schema, limits::CONFIG_SCHEMA),
         ];
-        texts.into_iter().try_for_each(|(name, text, most)| {
-            ConfigError::check_length(name, text.as_deref().unwrap_or_default(), most)
+        texts.into_iter().try_for_each(|(name, text, limit)| {
+            ConfigError::check_length(name, text.as_deref().unwrap_or_default(), limit)
         })
     }
 }

@@ -26,12 +26,13 @@ pub enum ContextPathError {
 }
 
 impl ContextPath {
-    /// The prefix of all paths of the API.
+    /// The prefix of all paths of the Nacos API, such as `/nacos`. Empty if the API is at the root.
     pub fn prefix(&self) -> &str {
         &self.0
     }
 
-    /// The prefixes of pages that are served below the context path and at the root.
+    /// The context path and the empty prefix, for routes that are served under both. Only one item if the context path
+    /// is the root.
     pub fn and_root(&self) -> impl Iterator<Item = &str> {
         let root = (!self.0.is_empty()).then_some("");
         [self.prefix()].into_iter().chain(root)
@@ -52,7 +53,7 @@ impl Default for ContextPath {
 impl std::str::FromStr for ContextPath {
     type Err = ContextPathError;
 
-    /// A slash at the start or the end may be left out.
+    /// Parses and validates a context path. The slashes at its start and end are optional.
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let inner = text.strip_prefix('/').unwrap_or(text);
         let inner = inner.strip_suffix('/').unwrap_or(inner);

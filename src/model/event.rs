@@ -39,7 +39,8 @@ pub enum EventKind {
     Ended { client: ClientId, published: HybridTime, cause: Cause, zone: CompactString, healthy: bool },
     /// A health check found out that an instance works, or not.
     Checked { healthy: bool, reason: CompactString, since: HybridTime, by: NodeId },
-    /// Somebody set weight, `enabled` and metadata of an instance, or took that back. `changes` is what lists show differently.
+    /// Somebody set weight, `enabled` and metadata of an instance, or took that back. `changes` is what lists show
+    /// differently.
     Set { value: Option<Override>, changes: InstanceDiff, by: Option<Requester> },
     /// A registration got what was set on its address before. It may be of another process.
     Inherited(Override),
@@ -68,12 +69,13 @@ pub enum EventKind {
     Lost(u64),
     /// The callers of the service get the instances of this site from now on. None: those of their own site.
     Failover(Option<CompactString>),
-    /// An instance stays in the lists for up to `lease` milliseconds, although its client is not heard. `cause` is why it will end then.
+    /// An instance stays in the lists for up to `lease` milliseconds, although its client is not heard. `cause` is why
+    /// it will end then.
     Held { client: ClientId, lease: Millis, cause: Cause },
 }
 
 impl EventKind {
-    /// A word for programs.
+    /// The machine-readable name of the kind of event, such as `registered`.
     pub fn name(&self) -> &'static str {
         match self {
             EventKind::Registered { .. } => "registered",
@@ -101,7 +103,8 @@ impl EventKind {
         }
     }
 
-    /// Why a client or a node changed a registration.
+    /// Why a registration began, changed, was held or ended. `None` for all other events, including probe results and
+    /// overrides.
     pub fn cause(&self) -> Option<&Cause> {
         match self {
             EventKind::Registered { cause, .. }
@@ -136,11 +139,11 @@ pub struct InstanceDiff {
 /// What happened to another member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MemberEvent {
-    /// It is not heard, or does not hear this node.
+    /// The member is unreachable from this node, or does not receive this node's messages.
     Suspect,
-    /// Most members miss it.
+    /// A majority of the members cannot reach the member.
     Down,
-    /// It is heard again.
+    /// The member is reachable again.
     Up,
     /// It restarted, or another node has its address.
     Restarted,

@@ -1,6 +1,7 @@
 //! Stable hashes, with which nodes compare their data.
 //!
-//! This is XXH3 with 64 bits over the parts in their order. Each text follows its length, and numbers are little endian.
+//! This is XXH3 with 64 bits over the parts in their order. Each text follows its length, and numbers are little
+//! endian.
 
 use xxhash_rust::xxh3::{Xxh3Default, xxh3_64};
 
@@ -32,6 +33,7 @@ impl Fingerprint {
         self.used += bytes.len();
     }
 
+    /// Passes the buffer and then `bytes`, which do not fit into it, to the streaming hasher.
     fn flush(&mut self, bytes: &[u8]) {
         let stream = self.stream.get_or_insert_default();
         stream.update(&self.buffer[..std::mem::take(&mut self.used)]);
@@ -43,15 +45,17 @@ impl Fingerprint {
         self.bytes(&number.to_le_bytes());
     }
 
-    /// Adds a text.
+    /// Adds a text after its length, so that `"ab", "c"` and `"a", "bc"` hash differently.
     pub fn text(&mut self, text: &str) {
         self.number(text.len() as u64);
         self.bytes(text.as_bytes());
     }
 
-    /// Adds the name of a service.
+    /// Adds the namespace, the group and the name of a service.
     pub fn service(&mut self, ServiceKey { namespace, group, name }: &ServiceKey) {
-        [namespace, group, name].into_iter().for_each(|part| self.text(part));
+        for part in [namespace, group, name] {
+            self.text(part);
+        }
     }
 
     /// Adds an instance without its id, which follows from the rest or came with it.

@@ -6,7 +6,8 @@ use compact_str::CompactString;
 use serde::{Serialize, Serializer};
 use thiserror::Error;
 
-/// `host:port`. The text is the same on all nodes: names are in lower case, IPs in their standard form, and IPv6 in brackets.
+/// `host:port`. The text is the same on all nodes: names are in lower case, IPs in their standard form, and IPv6 in
+/// brackets.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct HostPort {
     /// A name or an IP, without brackets.
@@ -60,9 +61,10 @@ impl FromStr for HostPort {
 
 impl fmt::Display for HostPort {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.host.contains(':') {
-            true => write!(out, "[{}]:{}", self.host, self.port),
-            false => write!(out, "{}:{}", self.host, self.port),
+        if self.host.contains(':') {
+            write!(out, "[{}]:{}", self.host, self.port)
+        } else {
+            write!(out, "{}:{}", self.host, self.port)
         }
     }
 }
@@ -73,7 +75,8 @@ impl Serialize for HostPort {
     }
 }
 
-/// Sorts addresses as people expect: `10.0.0.5` before `10.0.0.10`. Host names come first, and keep their order.
+/// A sort key that orders IPs numerically (`10.0.0.5` before `10.0.0.10`), and then by port. All host names get the
+/// same, smallest key, so a stable sort keeps their order.
 pub fn numeric_order(host: &str, port: u16) -> (Option<std::net::IpAddr>, Option<u16>) {
     let ip = host.parse().ok();
     (ip, ip.map(|_| port))

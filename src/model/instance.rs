@@ -8,6 +8,11 @@ use thiserror::Error;
 
 use crate::{DEFAULT_CLUSTER, Metadata, Millis, ServiceKey};
 
+// The heartbeat times of an instance whose metadata sets none, as in Nacos.
+const DEFAULT_BEAT_INTERVAL: Millis = 5_000;
+const DEFAULT_BEAT_TIMEOUT: Millis = 15_000;
+const DEFAULT_DELETE_TIMEOUT: Millis = 30_000;
+
 const HEART_BEAT_INTERVAL: &str = "preserved.heart.beat.interval";
 const HEART_BEAT_TIMEOUT: &str = "preserved.heart.beat.timeout";
 const IP_DELETE_TIMEOUT: &str = "preserved.ip.delete.timeout";
@@ -31,7 +36,7 @@ pub struct Instance {
     /// Finite; not limited to a range, as on the gRPC side of Nacos.
     #[serde(skip_serializing_if = "is_default_weight")]
     pub weight: f64,
-    /// As the client said: a gRPC client has no heart beat, its connection is.
+    /// The health as the client registered it, or as its heartbeats show. Probes do not change this field.
     #[serde(skip_serializing_if = "Clone::clone")]
     pub healthy: bool,
     /// A disabled instance is never shown to readers.
@@ -63,8 +68,8 @@ pub enum InstanceId {
     /// `<ip>#<port>#<cluster>#<group>@@<service>`, rendered when asked (Nacos generator `simple`).
     #[default]
     Derived,
-    /// Given by the client, or generated. Empty until it is generated. Boxed because few instances have one; a third variant would
-    /// make each instance 8 bytes longer.
+    /// Given by the client, or generated. Empty until it is generated. Boxed because few instances have one; a third
+    /// variant would make each instance 8 bytes longer.
     Given(Box<CompactString>),
 }
 
@@ -88,12 +93,12 @@ pub enum InstanceError {
     /// The beat interval exceeds one of the time-outs.
     #[error("Instance 'heart beat interval' must less than 'heart beat timeout' and 'ip delete timeout'.")]
     HeartBeat,
-    /// A cluster name that reads but may not be registered.
+    /// The cluster name is allowed in queries, but not in registrations.
     #[error("Instance 'clusterName' should be characters with only 0-9a-zA-Z-. (current: {0})")]
     ClusterName(CompactString),
 }
 
-/// An id generator that there is not.
+/// The metadata names an unknown id generator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("The InstanceIdGenerator type is not found ")]
 pub struct IdGeneratorError;
@@ -109,7 +114,8 @@ impl InstanceId {
         matches!(self, Self::Given(id) if id.is_empty())
     }
 
-    /// The id of an instance that names its generator in its metadata, or none.
+    /// The kind of id for an instance whose client gave none: derived by default, or pending if its metadata asks for
+    /// the generator `snowflake`. Fails for an unknown generator.
     pub fn generated(metadata: &Metadata) -> Result<Self, IdGeneratorError> {
         match metadata.get(ID_GENERATOR) {
             None | Some("simple" | "") => Ok(Self::Derived),
@@ -120,23 +126,25 @@ impl InstanceId {
 }
 
 impl Instance {
-    /// Where it runs: its label `zone`, or else its cluster. Empty if it names neither.
+    /// Where the instance runs: its label `zone`, or else its cluster. Empty if it has no such label and is in the
+    /// default cluster.
     pub fn zone(&self) -> &str {
         let cluster = Some(self.cluster.as_str()).filter(|cluster| *cluster != super::DEFAULT_CLUSTER);
         self.metadata.get("zone").or(cluster).unwrap_or_default()
     }
 
-    /// Whether clients call it: it is healthy and enabled, and has a weight.
+    /// Whether clients would call the instance: it is healthy and enabled, and its weight is above zero.
     pub fn is_callable(&self) -> bool {
         self.healthy && self.enabled && self.weight > 0.0
     }
 
-    /// The times after which a silent instance is unhealthy and removed.
+    /// The heartbeat interval and timeouts from the instance's metadata. Missing or invalid values get the defaults of
+    /// Nacos: 5 s, 15 s and 30 s.
     pub fn heart_beat(&self) -> HeartBeat {
         HeartBeat {
-            interval: self.own_beat_interval().unwrap_or(5_000),
-            timeout: self.metadata.number(HEART_BEAT_TIMEOUT).unwrap_or(15_000),
-            delete_timeout: self.metadata.number(IP_DELETE_TIMEOUT).unwrap_or(30_000),
+            interval: self.own_beat_interval().unwrap_or(DEFAULT_BEAT_INTERVAL),
+            timeout: self.metadata.number(HEART_BEAT_TIMEOUT).unwrap_or(DEFAULT_BEAT_TIMEOUT),
+            delete_timeout: self.metadata.number(IP_DELETE_TIMEOUT).unwrap_or(DEFAULT_DELETE_TIMEOUT),
             expires: !self
                 .metadata
                 .get(ENABLE_CLIENT_BEAT)
@@ -144,22 +152,24 @@ impl Instance {
         }
     }
 
-    /// Whether its metadata says how long it may be silent.
+    /// Whether the instance's metadata sets a valid heartbeat timeout or delete timeout.
     pub fn has_own_timeouts(&self) -> bool {
         [HEART_BEAT_TIMEOUT, IP_DELETE_TIMEOUT].iter().any(|key| self.metadata.number(key).is_some())
     }
 
-    /// How often the instance says that it beats, if it does.
+    /// The heartbeat interval in the instance's metadata, if it has one.
     pub fn own_beat_interval(&self) -> Option<Millis> {
         self.metadata.number(HEART_BEAT_INTERVAL)
     }
 
-    /// The id generator readers are told of: the one asked for, or `simple` for an instance without metadata.
+    /// The value of `instanceIdGenerator` in lists: the generator that the metadata names, or `simple` if there is no
+    /// metadata at all. `None` if there is metadata without a generator.
     pub fn id_generator(&self) -> Option<&str> {
         if self.metadata.is_empty() { Some("simple") } else { self.metadata.get(ID_GENERATOR) }
     }
 
-    /// Checks what a single registration is checked for; batches are not, as in Nacos.
+    /// Fails if the heartbeat interval exceeds one of the timeouts, or if the cluster name is empty or has anything but
+    /// ASCII letters, digits and `-`. As in Nacos, batches skip this check.
     pub fn check_legal(&self) -> Result<(), InstanceError> {
         let beat = self.heart_beat();
         if beat.timeout < beat.interval || beat.delete_timeout < beat.interval {
@@ -172,7 +182,7 @@ impl Instance {
         Ok(())
     }
 
-    /// The id readers see, for an instance of `service`.
+    /// The id that clients see: the given or generated one, or else `<ip>#<port>#<cluster>#<group>@@<service>`.
     pub fn display_id<'a>(&'a self, service: &'a ServiceKey) -> impl fmt::Display + 'a {
         fmt::from_fn(move |out| match &self.id {
             InstanceId::Given(id) => out.write_str(id),
@@ -188,7 +198,8 @@ impl Instance {
         size_of::<Self>() + self.ip.len() + self.cluster.len() + id + self.metadata.kept_bytes()
     }
 
-    /// What makes two instances of one service the same address. The newer of two that share it hides the older.
+    /// IP, port and cluster, which identify an instance within its service. If two instances share them, the newer
+    /// hides the older.
     pub fn address(&self) -> (&str, u16, &str) {
         (&self.ip, self.port, &self.cluster)
     }
@@ -233,7 +244,8 @@ impl Published {
         self.instances().iter().map(Instance::bytes).sum::<usize>() + PUBLICATION
     }
 
-    /// What it costs to send this: instances, or kibibytes where those are more.
+    /// The size for the flow control of replication: the number of instances or their KiB, whichever is greater.
+    /// Unrelated to the load balancing weight of an instance.
     pub fn weight(&self) -> usize {
         self.instances().len().max(self.bytes() / 1024)
     }

@@ -11,7 +11,7 @@ pub enum Language {
 }
 
 impl Language {
-    /// The first language in the value of a header `Accept-Language` that we have.
+    /// The first supported language in an `Accept-Language` header, ignoring quality values. English if there is none.
     pub fn accepted(header: &str) -> Self {
         let mut wanted = header.split(',').map(|one| one.trim().to_ascii_lowercase());
         let known = wanted.find(|one| one.starts_with("zh") || one.starts_with("en"));
@@ -26,7 +26,7 @@ impl Language {
         }
     }
 
-    /// Makes one text of sentences.
+    /// Joins sentences into one text: with spaces in English, without in Chinese.
     pub fn join(self, sentences: &[String]) -> String {
         match self {
             Self::English => sentences.join(" "),

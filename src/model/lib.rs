@@ -1,5 +1,12 @@
 //! The types that all other crates use. Constructors validate, and refuse with the messages that Nacos clients know.
 //!
+//! Follow one registration through them. A client, identified by a [`ClientId`], sends the name of a service and an
+//! address. [`ServiceKey::new`] validates the name, and the address becomes an [`Instance`]. If the instance is
+//! ephemeral, the node stores it in a [`Publication`], gives that a [`Version`], and replicates it to the other nodes
+//! as a [`PublicationState`]. If it is persistent, it enters the Raft log as a [`Proposal`]. Each node applies the
+//! proposal, which gives a [`CommittedChange`] for its registry and an [`Outcome`] for the caller. In both cases the
+//! flight recorder keeps an [`Event`] with the [`Cause`] of the change.
+//!
 //! Start in `instance.rs` and `name.rs`.
 //!
 //! - Naming: `instance.rs`, `publication.rs` (a client's instances of one service), `service_metadata.rs`, `probe.rs`.
@@ -37,6 +44,7 @@ mod origin;
 mod probe;
 mod proposal;
 mod publication;
+mod quota;
 mod service_metadata;
 mod steady;
 mod switches;
@@ -68,6 +76,7 @@ pub use language::Language;
 pub use metadata::Metadata;
 pub use name::{
     DEFAULT_CLUSTER, DEFAULT_GROUP, DEFAULT_NAMESPACE, ParamError, ParamName, ServiceKey, check_param, check_port,
+    is_namespace,
 };
 pub use name_pattern::{NamePattern, WatchedName};
 pub use namespace::{Namespace, NamespaceOperation};
@@ -76,6 +85,7 @@ pub use origin::{Migration, Origin, OriginOperation, OriginSettings, Remote, Sit
 pub use probe::{HealthStatus, HttpProbeError, InstanceHealth, Probe, ProbePace, ProbePaceError, ProbeResult};
 pub use proposal::{ExpiredValue, MetadataOperation, Outcome, PersistentOperation, Proposal, ProposalId};
 pub use publication::{Publication, PublicationId, PublicationState, Version};
+pub use quota::{NamespaceQuotas, QuotaTable};
 pub use service_metadata::{
     Address, Amended, AmendedMetadata, Amendment, ClusterMetadata, HealthChecker, Override, Selector, ServiceMetadata,
 };

@@ -1,6 +1,6 @@
 //! Labels of instances and services.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use compact_str::CompactString;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -9,11 +9,12 @@ use crate::ParamError;
 
 /// Pairs of key and value, sorted by key, because the old Python client compares instances as text.
 ///
-/// Kept as one text, because a registry has millions of short labels: each key and each value after its length. A length is
-/// written in digits of 64, the lowest first, as characters below 128. All digits but the last have 64 added.
+/// Kept as one text, because a registry has millions of short labels: each key and each value after its length. A
+/// length is written in digits of 64, the lowest first, as characters below 128. All digits but the last have 64 added.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Metadata(Box<str>);
 
+/// Appends a key or value after its length, in the packed format of [`Metadata`].
 fn write(text: &mut String, part: &str) {
     let mut length = part.len();
     while length >= 64 {
@@ -24,6 +25,7 @@ fn write(text: &mut String, part: &str) {
     text.push_str(part);
 }
 
+/// Takes the next key or value from the front of packed metadata. `None` at the end.
 #[inline]
 fn read<'a>(text: &mut &'a str) -> Option<&'a str> {
     let (digits, length) = match *text.as_bytes().first()? {
@@ -44,8 +46,8 @@ impl Metadata {
         self.iter().find(|(candidate, _)| *candidate == key).map(|(_, value)| value)
     }
 
-    /// The value of `key` if it is a decimal number, as Nacos reads the `preserved.*` keys. Clients read it as a signed 64-bit
-    /// number, so that is the maximum.
+    /// The value of `key` if it has only decimal digits, as Nacos reads the `preserved.*` keys. A number above
+    /// `i64::MAX` becomes `i64::MAX`, because clients read it as a signed 64-bit number.
     pub(crate) fn number(&self, key: &str) -> Option<u64> {
         let text = self.get(key)?;
         let digits = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
@@ -57,14 +59,14 @@ impl Metadata {
         self.iter().map(|(key, value)| key.len() + value.len()).sum()
     }
 
-    /// The memory that it takes.
+    /// The heap bytes of the packed pairs. Unlike [`Self::bytes`], this includes their length prefixes.
     pub(super) fn kept_bytes(&self) -> usize {
         self.0.len()
     }
 
-    /// Refuses metadata of more than `most` bytes.
-    pub fn check_length(&self, most: usize) -> Result<(), ParamError> {
-        if self.bytes() > most { Err(ParamError::Length("Metadata", most)) } else { Ok(()) }
+    /// Refuses metadata of more than `max_bytes` bytes.
+    pub fn check_length(&self, max_bytes: usize) -> Result<(), ParamError> {
+        if self.bytes() > max_bytes { Err(ParamError::Length("Metadata", max_bytes)) } else { Ok(()) }
     }
 
     /// All pairs, by key.
@@ -73,19 +75,20 @@ impl Metadata {
         std::iter::from_fn(move || read(&mut rest).zip(read(&mut rest)))
     }
 
-    /// These pairs and those of `over`, which win.
+    /// A copy with the pairs of `over` added. They replace pairs with the same key.
     pub fn merged(&self, over: &Self) -> Self {
         Self::from_pairs(self.iter().chain(over.iter()).collect())
     }
 
-    /// These pairs and one more, which wins.
+    /// A copy in which `key` is set to `value`.
     pub fn with(&self, key: &str, value: &str) -> Self {
         Self::from_pairs(self.iter().chain([(key, value)]).collect())
     }
 
     /// These pairs without the keys of `others`.
     pub(crate) fn without(&self, others: &Self) -> Self {
-        Self::from_pairs(self.iter().filter(|(key, _)| others.get(key).is_none()).collect())
+        let removed: BTreeSet<&str> = others.iter().map(|(key, _)| key).collect();
+        Self::from_pairs(self.iter().filter(|(key, _)| !removed.contains(key)).collect())
     }
 
     /// Whether there is no pair.
@@ -93,7 +96,7 @@ impl Metadata {
         self.0.is_empty()
     }
 
-    /// These pairs, in any order.
+    /// Builds metadata from pairs in any order. If a key repeats, its last value wins.
     pub fn from_pairs(mut pairs: Vec<(&str, &str)>) -> Self {
         // The last value of a key wins, as in JSON. The sort is stable.
         pairs.sort_by_key(|(key, _)| *key);

@@ -1,4 +1,7 @@
 //! Names of services and the rules for parameters (Nacos `ParamCheckRule`).
+//!
+//! Nacos up to 2.2.3 also accepted letters of all scripts, and dots in namespaces. Roster does too, so that such data
+//! can move.
 
 use std::fmt;
 
@@ -6,7 +9,7 @@ use compact_str::CompactString;
 use serde::{Deserialize, Serialize, Serializer};
 use thiserror::Error;
 
-use crate::limits;
+use crate::{ClusterVersion, limits};
 
 /// The namespace if a client sends none, or an empty one.
 pub const DEFAULT_NAMESPACE: &str = "public";
@@ -28,8 +31,9 @@ pub struct ServiceKey {
 }
 
 impl ServiceKey {
-    /// Checks the parts, and replaces blank ones by their defaults. `name` may be blank, because clients may ask for such a
-    /// service. Nobody can publish it.
+    /// Builds a validated key. A blank namespace or group becomes the default one. Fails if a part is too long or has
+    /// illegal characters. A blank `name` passes, because clients may query it, so registrations must refuse it
+    /// themselves.
     pub fn new(namespace: &str, group: &str, name: &str) -> Result<Self, ParamError> {
         let namespace = or_default(namespace, DEFAULT_NAMESPACE);
         let group = or_default(group, DEFAULT_GROUP);
@@ -49,9 +53,10 @@ impl ServiceKey {
 impl Serialize for ServiceKey {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let Self { namespace, group, name } = self;
-        match serializer.is_human_readable() {
-            true => serializer.collect_map([("namespace", namespace), ("group", group), ("name", name)]),
-            false => (namespace, group, name).serialize(serializer),
+        if serializer.is_human_readable() {
+            serializer.collect_map([("namespace", namespace), ("group", group), ("name", name)])
+        } else {
+            (namespace, group, name).serialize(serializer)
         }
     }
 }
@@ -70,6 +75,7 @@ impl fmt::Display for ServiceKey {
     }
 }
 
+/// `value`, or `default` if it is blank.
 pub(super) fn or_default<'a>(value: &'a str, default: &'a str) -> &'a str {
     if value.trim().is_empty() { default } else { value }
 }
@@ -111,9 +117,10 @@ pub enum ParamError {
 }
 
 impl ParamName {
+    /// The name of the parameter in error messages, its maximum length, and the test for its characters.
     fn rule(self) -> (&'static str, usize, fn(&str) -> bool) {
         match self {
-            ParamName::Namespace => ("namespaceId/tenant", limits::NAMESPACE, |value| value.chars().all(is_word)),
+            ParamName::Namespace => ("namespaceId/tenant", limits::NAMESPACE, is_namespace),
             ParamName::NamespaceName => ("namespaceShowName", limits::NAMESPACE_NAME, is_show_name),
             ParamName::Service => ("serviceName", limits::SERVICE_NAME, is_service_name),
             ParamName::Group => ("group", limits::GROUP, |value| value.chars().all(is_group_char)),
@@ -124,19 +131,17 @@ impl ParamName {
     }
 }
 
-/// Checks one parameter. Blank values are legal: callers check those that are required.
+/// Fails if a value is too long for this kind of parameter, or has illegal characters. A short blank value passes:
+/// callers check those that are required.
 pub fn check_param(param: ParamName, value: &str) -> Result<(), ParamError> {
-    if value.trim().is_empty() {
-        return Ok(());
-    }
     let (name, longest, legal) = param.rule();
     if length(value) > longest {
         return Err(ParamError::Length(name, longest));
     }
-    if legal(value) { Ok(()) } else { Err(ParamError::Characters(name)) }
+    if value.trim().is_empty() || legal(value) { Ok(()) } else { Err(ParamError::Characters(name)) }
 }
 
-/// Checks a port.
+/// Converts a port from a request. Fails unless it is between 0 and 65535.
 pub fn check_port(port: i64) -> Result<u16, ParamError> {
     u16::try_from(port).map_err(|_| ParamError::Port)
 }
@@ -146,28 +151,54 @@ fn length(text: &str) -> usize {
     if text.is_ascii() { text.len() } else { text.encode_utf16().count() }
 }
 
+/// Whether the display name of a namespace has only legal characters.
 fn is_show_name(value: &str) -> bool {
     !value.contains(['@', '#', '$', '%', '^', '&', '*'])
 }
 
+/// Whether a character is allowed in the name of a cluster.
 fn is_word(c: char) -> bool {
     c.is_ascii_alphanumeric() || c == '_' || c == '-'
 }
 
+/// Whether a character is allowed in a group or a `dataId`: a letter or digit of any script, or one of `_-.:`.
 fn is_group_char(c: char) -> bool {
-    is_word(c) || c == '.' || c == ':'
+    c.is_alphanumeric() || matches!(c, '_' | '-' | '.' | ':')
 }
 
+/// Whether a namespace id has only letters, digits and `_-.`, and is not `.` or `..`. Does not check the length. A
+/// colon would end the namespace in a permission, and SDKs use the id as a directory name.
+pub fn is_namespace(id: &str) -> bool {
+    id.chars().all(|c| is_group_char(c) && c != ':') && !matches!(id, "." | "..")
+}
+
+/// Whether a character is ASCII white space, like `\s` in Java's regular expressions.
+fn is_space(c: char) -> bool {
+    matches!(c, ' ' | '\t'..='\r')
+}
+
+impl ClusterVersion {
+    /// The first version that can decode a service with these names. Roster 0.1 had the stricter rules of Nacos 2.3.
+    pub fn of_service(namespace: &str, group: &str, name: &str) -> Self {
+        let is_strict =
+            namespace.chars().all(is_word) && group.is_ascii() && !name.chars().skip(1).any(is_space_or_ideograph);
+        if is_strict { Self::FIRST } else { Self::ORIGINS }
+    }
+}
+
+/// Whether a character is ASCII white space or a common Chinese ideograph. Nacos 2.3 refuses both in addresses and
+/// service names.
 fn is_space_or_ideograph(c: char) -> bool {
-    matches!(c, ' ' | '\t'..='\r' | '\u{4E00}'..='\u{9FA5}')
+    is_space(c) || matches!(c, '\u{4E00}'..='\u{9FA5}')
 }
 
-/// `@` at the beginning, `@@`, and white space and ideographs after the first character are illegal.
+/// Whether a service name is legal: no `@` or line break at its start, no `@@`, and no white space after the first
+/// character.
 fn is_service_name(name: &str) -> bool {
     let mut chars = name.chars();
     let first = chars.next();
     let line_end = |c: char| matches!(c, '\n' | '\r' | '\u{85}' | '\u{2028}' | '\u{2029}');
-    first.is_some_and(|c| c != '@' && !line_end(c)) && !name.contains("@@") && !chars.any(is_space_or_ideograph)
+    first.is_some_and(|c| c != '@' && !line_end(c)) && !name.contains("@@") && !chars.any(is_space)
 }
 
 #[cfg(test)]
@@ -187,10 +218,10 @@ mod tests {
 
     #[test]
     fn service_names_follow_the_recorded_edges() {
-        for name in ["x@", "中", "é#$%/:*", " x", "x,y", "providers:a.B:1.0:"] {
+        for name in ["x@", "订单服务", "é#$%/:*", " x", "x,y", "providers:a.B:1.0:"] {
             assert!(legal(ParamName::Service, name), "{name:?}");
         }
-        for name in ["@x", "a@@b", "a b", "中文", "x\t", "x@@", "\nx"] {
+        for name in ["@x", "a@@b", "a b", "x\t", "x@@", "\nx"] {
             assert!(!legal(ParamName::Service, name), "{name:?}");
         }
     }
@@ -207,7 +238,10 @@ mod tests {
 
     #[test]
     fn the_other_alphabets() {
-        assert!(legal(ParamName::Namespace, "no-such_ns9") && !legal(ParamName::Namespace, "a.b"));
+        assert!(legal(ParamName::Namespace, "no-such_ns9") && legal(ParamName::Namespace, "shop.dev"));
+        assert!(!legal(ParamName::Namespace, "a:b") && !legal(ParamName::Namespace, ".."));
+        assert!(legal(ParamName::Config, "订单.yaml"));
+        assert!(legal(ParamName::Cluster, " ") && !legal(ParamName::Cluster, &" ".repeat(1_000)));
         assert!(legal(ParamName::Group, "a-b_c:d.e") && !legal(ParamName::Group, "a/b"));
         assert!(
             legal(ParamName::Cluster, "c_1-2")

@@ -52,10 +52,13 @@ enum PatternPart {
 }
 
 impl NamePattern {
-    /// Reads a pattern. One with too few parts matches nothing, and parts after the third are ignored.
+    /// Parses `namespace>>group>>name`, where group and name may begin or end with `*`. Never fails: a pattern with too
+    /// few parts matches nothing, and parts after the third are ignored.
     pub fn new(kind: ResourceKind, text: &str) -> Self {
         let mut parts = text.split(">>");
-        let (namespace, group, name) = (parts.next(), parts.next(), parts.next());
+        let namespace = parts.next();
+        let group = parts.next();
+        let name = parts.next();
         let part = |text: Option<&str>| text.map_or(PatternPart::Nothing, PatternPart::new);
         Self {
             namespace: namespace.unwrap_or_default().into(),
@@ -75,7 +78,7 @@ impl NamePattern {
         self.kind == kind && self.namespace == *namespace && self.matches_parts(group, name)
     }
 
-    /// Whether it matches a group and a name in its namespace.
+    /// Whether the pattern matches a group and a name. The caller must check the namespace and the kind.
     pub fn matches_parts(&self, group: &str, name: &str) -> bool {
         self.group.matches(group) && self.name.matches(name)
     }
@@ -87,6 +90,7 @@ impl NamePattern {
 }
 
 impl PatternPart {
+    /// Parses a group or name with `*` at its start, its end or both. With `*` in the middle it matches nothing.
     fn new(text: &str) -> Self {
         let inner = text.trim_matches('*');
         if inner.contains('*') {

@@ -7,8 +7,8 @@ use thiserror::Error;
 
 use crate::{Millis, SteadyTime};
 
-/// 128 random bits that a node draws at its first start and keeps on disk. An address could not identify a node, because it can
-/// change and be reused.
+/// 128 random bits that a node draws at its first start and keeps on disk. An address could not identify a node,
+/// because it can change and be reused.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct NodeId(pub u128);
 
@@ -41,12 +41,12 @@ impl FromStr for NodeId {
     }
 }
 
-/// One life of a node, from a start to the next. A restarted node has forgotten what it published before.
+/// One run of a node, from its start until it stops. A restarted node has forgotten what it published before.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Incarnation {
     /// The node.
     pub node: NodeId,
-    /// Hybrid time of the start. Each life has a greater one than the life before.
+    /// Hybrid time of the start. It grows with each incarnation of the node.
     pub since: Millis,
 }
 
@@ -54,13 +54,13 @@ impl Incarnation {
     /// Marks [`Incarnation::detached`] in `since`. No clock gets that far.
     const DETACHED: u64 = 1 << 63;
 
-    /// The owner of what a node has given up, because the client may have moved to another node after `since`. No life is
-    /// this one, so it is never alive.
+    /// A placeholder owner for publications that `node` has given up, because their client may have moved to another
+    /// node after `since`. It equals no real incarnation, so it never counts as alive.
     pub fn detached(node: NodeId, since: SteadyTime) -> Self {
         Self { node, since: Self::DETACHED | since.0 }
     }
 
-    /// Whether this is [`Incarnation::detached`].
+    /// Whether this is the placeholder owner of publications that a node has given up ([`Incarnation::detached`]).
     pub fn is_detached(self) -> bool {
         self.since & Self::DETACHED != 0
     }

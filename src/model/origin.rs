@@ -14,9 +14,9 @@ pub struct Origin {
     pub name: CompactString,
     /// None once it has ended. Only this removes its instances: a node that does not know an origin may just be behind.
     pub settings: Option<OriginSettings>,
-    /// Identifies this cluster in what it writes there.
+    /// The origin label that this cluster puts on what it exports there, so that it is not imported back.
     pub mark: CompactString,
-    /// When it was heard last, in milliseconds since 1970, if that is long ago.
+    /// When the origin last answered, in milliseconds since 1970. `None` unless its data is stale.
     pub stale_since: Option<Millis>,
     /// Only for Nacos: whether configs are changed in Roster now.
     pub configs_switched: bool,
@@ -32,7 +32,8 @@ impl Origin {
     /// The label of an instance that names its site, if that is another one.
     pub const SITE_LABEL: &str = "roster.site";
 
-    /// Whether an origin with this name is a linked site.
+    /// Whether an origin name stands for a linked site: any name but `nacos` and `kubernetes`. Does not check that the
+    /// site exists.
     pub fn is_site(name: &str) -> bool {
         name != Self::NACOS && name != Self::KUBERNETES
     }
@@ -42,7 +43,7 @@ impl Origin {
         if let Some(OriginSettings::Nacos(migration)) = &self.settings { Some(migration) } else { None }
     }
 
-    /// The addresses of its servers.
+    /// The URLs of the origin's servers. Empty for Kubernetes, and after the origin has ended.
     pub fn urls(&self) -> &[String] {
         match &self.settings {
             Some(OriginSettings::Nacos(Migration { remote, .. }) | OriginSettings::Site(SiteLink { remote, .. })) => {
@@ -52,7 +53,7 @@ impl Origin {
         }
     }
 
-    /// Its settings, if it is a linked site.
+    /// The settings of the link to another site. `None` for other kinds of origins, and after the link has ended.
     pub fn link(&self) -> Option<&SiteLink> {
         if let Some(OriginSettings::Site(link)) = &self.settings { Some(link) } else { None }
     }
@@ -112,11 +113,12 @@ pub struct SiteLink {
     pub remote: Remote,
     /// Namespace, group and name of the services. Each may end with `*`.
     pub services: [String; 3],
-    /// Of several reserves, that with the lowest number is used first.
+    /// Among several standby sites, the one with the lowest number is used first.
     pub priority: u32,
-    /// How long callers stay at this site after a better one is back, and how long instances stay that a full copy lacks.
+    /// The failback delay: how long callers stay at this site after a better one is back. Also how long imported
+    /// instances stay that a new full listing of the site lacks.
     pub hold: Millis,
-    /// The most instances. One counts once for each KiB that it needs.
+    /// The maximum number of imported instances. An instance counts once for each KiB that it needs.
     pub budget: usize,
 }
 
@@ -167,7 +169,8 @@ impl SitePolicy {
     /// The key of the label.
     pub const LABEL: &str = "roster.sites";
 
-    /// Reads the value of the label.
+    /// Parses `local`, `merge`, `reserve:N` with N above 0, or `reserve`, which means `reserve:1`. `None` for any other
+    /// text.
     pub fn parse(text: &str) -> Option<Self> {
         match text {
             "local" => Some(Self::Local),
@@ -177,7 +180,7 @@ impl SitePolicy {
         }
     }
 
-    /// The policy of a service with these labels.
+    /// The policy in the label `roster.sites` of a service. `Reserve(1)` if that is missing or invalid.
     pub fn of(labels: Option<&Metadata>) -> Self {
         labels.and_then(|labels| Self::parse(labels.get(Self::LABEL)?)).unwrap_or(Self::Reserve(1))
     }

@@ -6,7 +6,8 @@ use thiserror::Error;
 
 use crate::{Address, ClusterMetadata, HealthChecker, HybridTime, Instance, Millis, NodeId, PublicationId, limits};
 
-/// Metadata key with which an ephemeral instance asks for a probe, in addition to its heartbeats: `tcp`, or the path of a GET.
+/// Metadata key with which an ephemeral instance asks for a probe, in addition to its heartbeats: `tcp`, or the path of
+/// a GET.
 const OWN_PROBE: &str = "roster.check";
 
 /// How often a cluster is probed, and how many results change the health. A value that is not set has its default.
@@ -48,18 +49,19 @@ pub enum HttpProbeError {
 }
 
 impl ProbePace {
-    /// Time between two probes of an instance.
+    /// The milliseconds between two probes of an instance: as set, or 5 s by default.
     pub fn interval(&self) -> Millis {
         self.interval.unwrap_or(limits::PROBE_MILLIS)
     }
 
-    /// How long a probe may take. It always ends before the next one begins.
+    /// The milliseconds that a probe may take: as set, or else the shorter of 1 s and half the interval. Always below
+    /// the interval.
     pub(crate) fn timeout(&self) -> Millis {
         let interval = self.interval();
         self.timeout.unwrap_or_else(|| limits::PROBE_TIMEOUT_MILLIS.min(interval / 2)).min(interval - 1)
     }
 
-    /// Refuses values that make no sense.
+    /// Checks that the interval, the timeout and the numbers of results are within their limits.
     pub fn check_legal(&self) -> Result<(), ProbePaceError> {
         if !limits::PROBE_INTERVALS.contains(&self.interval()) {
             return Err(ProbePaceError::Interval);
@@ -148,14 +150,16 @@ pub struct InstanceHealth {
 }
 
 impl HealthStatus {
-    /// The greater one counts, the same on all nodes.
+    /// Orders health statuses of the same instance: the later one wins, and the node id breaks ties, so all nodes
+    /// agree.
     pub fn rank(&self) -> (HybridTime, NodeId) {
         (self.since, self.by)
     }
 }
 
 impl HealthChecker {
-    /// An HTTP probe. `headers` are `name:value`, joined by `|`.
+    /// The settings of an HTTP probe that expects the status `expected`. `headers` are `name:value`, joined by `|`.
+    /// Fails if a non-empty path does not begin with exactly one `/`, or if the path or the headers have a line break.
     pub fn http(path: CompactString, headers: CompactString, expected: u16) -> Result<Self, HttpProbeError> {
         if !path.is_empty() && (!path.starts_with('/') || path.starts_with("//")) {
             return Err(HttpProbeError::Path);
@@ -168,7 +172,8 @@ impl HealthChecker {
 }
 
 impl Instance {
-    /// The probe that the instance asks for in its metadata.
+    /// The probe that the instance asks for in its label `roster.check`: `tcp`, or the path of a GET that expects 200.
+    /// `None` if the label is missing or invalid.
     fn own_probe(&self) -> Option<HealthChecker> {
         match self.metadata.get(OWN_PROBE)? {
             "tcp" => Some(HealthChecker::Tcp),
@@ -177,15 +182,17 @@ impl Instance {
         }
     }
 
-    /// Whether this node would probe the instance if its cluster allows it. Persistent instances are always probed, because
-    /// they send no heartbeats.
+    /// Whether the instance gets active health checks if its cluster allows them: a persistent one always, because it
+    /// sends no heartbeats, and an ephemeral one only if its label `roster.check` asks for them.
     pub fn can_be_probed(&self, is_persistent: bool) -> bool {
         is_persistent || self.own_probe().is_some()
     }
 }
 
 impl ClusterMetadata {
-    /// The probe of an instance of this cluster, if it has one.
+    /// The probe for an instance of this cluster: the cluster's checker for a persistent instance, and the instance's
+    /// own for an ephemeral one. `None` if it has none, if the cluster's checks are off, or if the IP is empty or the
+    /// port to check is 0.
     pub fn probe(&self, instance: &Instance, is_persistent: bool) -> Option<Probe> {
         let checker = match &self.checker {
             HealthChecker::None => None,

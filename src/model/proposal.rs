@@ -1,7 +1,7 @@
 //! Proposals to the Raft log, and their outcomes.
 //!
-//! A proposal contains all that is needed to apply it. It is never compared with ephemeral instances, because nodes may know
-//! different ones for a while. The node that proposes checks those first.
+//! A proposal contains all that is needed to apply it. It is never compared with ephemeral instances, because nodes may
+//! know different ones for a while. The node that proposes checks those first.
 
 use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
@@ -83,13 +83,13 @@ pub enum MetadataOperation {
     Protect { service: ServiceKey, threshold: Option<f64> },
     /// Removes a service without instances, and all its settings.
     Remove { service: ServiceKey },
-    /// Replaces the settings of a cluster. It need not have instances. Where the new settings say nothing about the pace of its
-    /// health checks, the old pace stays.
+    /// Replaces the settings of a cluster. It need not have instances. Where the new settings say nothing about the
+    /// pace of its health checks, the old pace stays.
     UpdateCluster { service: ServiceKey, cluster: CompactString, metadata: ClusterMetadata },
     /// Replaces the health check of a cluster, which is all of these settings but the labels.
     HealthCheck { service: ServiceKey, cluster: CompactString, metadata: ClusterMetadata },
-    /// Changes the settings of instances. They are kept for a while for instances that do not exist yet. Does nothing if the
-    /// service does not exist.
+    /// Changes the settings of instances. They are kept for a while for instances that do not exist yet. Does nothing
+    /// if the service does not exist.
     Override { service: ServiceKey, amendments: Vec<(Address, Amendment)> },
     /// Hides an instance that was registered before `at`, because it is about to stop. Without `at` it is shown again.
     Drain { service: ServiceKey, address: Address, at: Option<HybridTime> },

@@ -1,11 +1,12 @@
-//! What a client publishes for a service, as nodes send it to each other (Nacos `ClientSyncData`, which has all of a client).
+//! What a client publishes for a service, as nodes send it to each other (Nacos `ClientSyncData`, which has all of a
+//! client).
 
 use std::{fmt, sync::Arc};
 
 use crate::{Attributes, Cause, ClientId, HybridTime, Incarnation, Millis, NodeId, Published, ServiceKey, SteadyTime};
 
-/// Says which state of a publication is newer, the same on all nodes. The owner makes it. A write of the client counts more
-/// than a heartbeat, which says nothing new about the instances. Two different states never have the same version.
+/// Says which state of a publication is newer, the same on all nodes. The owner makes it. A write of the client counts
+/// more than a heartbeat, which says nothing new about the instances. Two different states never have the same version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Version {
     /// When the client wrote it.
@@ -17,28 +18,31 @@ pub struct Version {
 }
 
 impl Version {
-    /// Older than all versions that a node makes.
+    /// A placeholder version that is older than all versions that a node makes.
     pub fn initial(node: NodeId) -> Self {
         Self { time: SteadyTime::default(), heard: HybridTime::default(), node }
     }
 
-    /// After a write of the client. `time` and `heard` are that moment on both clocks.
+    /// The next version after a write of the client. `time` and `heard` are the moment of the write on the steady and
+    /// the hybrid clock.
     pub fn written(self, time: SteadyTime, heard: HybridTime, node: NodeId) -> Self {
         Self { time: time.max(self.time.next()), heard, node }
     }
 
-    /// After a heartbeat of the client at `heard`.
+    /// The next version after a heartbeat of the client at `heard`. The write time stays, so any later write wins.
     pub fn heard(self, heard: HybridTime, node: NodeId) -> Self {
         Self { heard, node, ..self }
     }
 
-    /// After a timeout of the client. It is older than any later heartbeat, so a node that heard one wins.
+    /// The next version after the client's heartbeats timed out. It is only minimally newer, so a node that received a
+    /// later heartbeat wins.
     pub fn silent(self, node: NodeId) -> Self {
         Self { heard: self.heard.next(), node, ..self }
     }
 }
 
-/// Identifies a publication. Each is replicated on its own, so a change costs the same however much the client publishes.
+/// Identifies a publication. Each is replicated on its own, so a change costs the same however much the client
+/// publishes.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PublicationId {
     /// The client.
@@ -68,9 +72,11 @@ pub struct PublicationState {
     pub attributes: Attributes,
     /// None if the client does not publish for the service any more.
     pub publication: Option<Publication>,
-    /// Why it does not, if the sender knows that. With a publication: why it will end with its lease, unless its node was lost.
+    /// Why the publication was removed, if the sender knows. For a publication with a lease: the cause with which it
+    /// will end, unless its node was lost.
     pub ended: Option<Cause>,
-    /// The client whose publication took over the addresses of this removed one. A message has its state before this one.
+    /// The client whose publication took over the addresses of this removed one. A message has its state before this
+    /// one.
     pub successor: Option<ClientId>,
 }
 
@@ -86,8 +92,8 @@ impl PublicationState {
 pub struct Publication {
     /// When it was published.
     pub published: HybridTime,
-    /// If two clients publish the same address, lists show the higher rank. It is the time at which the client connected, or
-    /// just above the publications that it had to outrank. Only [`Publication::rerank`] changes it.
+    /// If two clients publish the same address, lists show the higher rank. It is the time at which the client
+    /// connected, or just above the publications that it had to outrank. Only [`Publication::rerank`] changes it.
     pub rank: SteadyTime,
     /// Whether it expires without heartbeats.
     pub beating: bool,
@@ -96,18 +102,21 @@ pub struct Publication {
 }
 
 impl Publication {
-    /// Changes the rank. Also advances `published`, because digests and the revisions of watches do not include the rank.
+    /// Changes the rank. Also advances `published`, because digests and the revisions of watches do not include the
+    /// rank.
     pub fn rerank(&mut self, rank: SteadyTime) {
-        (self.rank, self.published) = (rank, self.published.next());
+        self.rank = rank;
+        self.published = self.published.next();
     }
 
-    /// Whether the client registered the same instances again after `before`. A [`Publication::rerank`] is no registration.
+    /// Whether the client registered the same instances again after `before`. A [`Publication::rerank`] is no
+    /// registration.
     pub fn is_restart_of(&self, before: &Self) -> bool {
         let is_rerank = self.rank != before.rank && self.published == before.published.next();
         self.published != before.published && !is_rerank && self.content.instances() == before.content.instances()
     }
 
-    /// Content that does not live by heartbeats, published later than all that this returned before.
+    /// For tests: a publication without heartbeats that is newer than all that this function returned before.
     #[cfg(feature = "test-support")]
     pub fn newest(content: Published) -> Self {
         use std::sync::atomic::{AtomicU64, Ordering};

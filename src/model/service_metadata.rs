@@ -9,7 +9,8 @@ use crate::{HostPort, Metadata, ProbePace, SteadyTime};
 /// Settings of a service.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct ServiceMetadata {
-    /// If the share of healthy instances is not above this, lists show all instances as healthy. Any number, as in Nacos.
+    /// If the share of healthy instances is not above this, lists show all instances as healthy. Any number, as in
+    /// Nacos.
     pub protect_threshold: Option<f64>,
     /// Which subscribers get which instances.
     pub selector: Selector,
@@ -160,7 +161,8 @@ pub enum AmendedMetadata {
 }
 
 impl Amendment {
-    /// What an override becomes.
+    /// Applies the amendment to the override `before`, and returns the new override. Starts from an empty one if
+    /// `before` has already ended with a deregistration.
     pub fn amend(&self, before: Option<Override>) -> Override {
         let Override { weight, enabled, metadata, .. } =
             before.filter(|before| Some(before.at) != self.ended).unwrap_or_default();
@@ -179,6 +181,7 @@ impl Amendment {
 }
 
 impl<T: Copy> Amended<T> {
+    /// The overriding value after this change. `None` means that the published value counts.
     fn amend(self, before: Option<T>) -> Option<T> {
         match self {
             Amended::Set(value) => Some(value),

@@ -1,8 +1,9 @@
 //! The clock that orders writes at different nodes.
 //!
-//! The hybrid clock cannot do that. It jumps when a node restarts or a wall clock is set, and a node that is cut off misses the
-//! jump. The steady clock never jumps while a cluster serves: a starting node takes it from the others, and then it only follows
-//! the monotonic clock. So nodes still agree on it after a partition, up to the delay of one message.
+//! The hybrid clock cannot do that. It jumps when a node restarts or a wall clock is set, and a node that is cut off
+//! misses the jump. The steady clock never jumps while a cluster serves: a starting node takes it from the others, and
+//! then it only follows the monotonic clock. So nodes still agree on it after a partition, up to the delay of one
+//! message.
 
 use std::ops::Add;
 
@@ -17,12 +18,12 @@ pub struct SteadyTime(pub u64);
 impl SteadyTime {
     const PER_MILLI: u64 = 1_024;
 
-    /// Whether it stands for no time.
+    /// Whether the time is unset, so that encodings can leave it out.
     pub(crate) fn is_zero(&self) -> bool {
         self.0 == 0
     }
 
-    /// The next time.
+    /// The smallest time after this one.
     pub fn next(self) -> Self {
         Self(self.0.saturating_add(1))
     }
@@ -32,6 +33,7 @@ impl SteadyTime {
         Some(self.0.checked_sub(earlier.0)? / Self::PER_MILLI)
     }
 
+    /// The time `millis` milliseconds earlier, but not below zero.
     fn before(self, millis: Millis) -> Self {
         Self(self.0.saturating_sub(millis.saturating_mul(Self::PER_MILLI)))
     }
@@ -55,8 +57,9 @@ pub struct SteadyClock {
 }
 
 impl SteadyClock {
-    /// The clock of a starting node, in case no other node serves. Hybrid times count a thousand times faster, so after a
-    /// restart of all nodes the clock begins far above all that they have stored.
+    /// The clock of a starting node, in case no other node serves. It starts at the raw value of the hybrid time, which
+    /// has 1024 times as many units per millisecond as a `SteadyTime`. So after a restart of all nodes the clock begins
+    /// far above all steady times that they have stored.
     pub fn proposed(hybrid: Millis) -> Self {
         Self { origin: SteadyTime(HybridTime::at(hybrid).0), in_use: false }
     }
@@ -66,15 +69,17 @@ impl SteadyClock {
         self.origin + tick.0
     }
 
-    /// This node serves, so it keeps its time.
+    /// Marks the time as in use, because the node now accepts clients. Proposals of starting nodes no longer change it.
     pub fn start_serving(&mut self) {
         self.in_use = true;
     }
 
-    /// Follows the time of another node. A time in use wins over a proposal. Otherwise the later one wins.
-    pub fn merge(&mut self, now: Tick, told: SteadyTime, in_use: bool) {
+    /// Adopts the time that another node `reported` if it wins over this clock's. `in_use` says whether that node
+    /// serves clients. A time in use wins over the proposal of a starting node, even if that sets the clock back.
+    /// Otherwise the later time wins.
+    pub fn merge(&mut self, now: Tick, reported: SteadyTime, in_use: bool) {
         // Ticks are rounded. Without the extra millisecond, nodes would push each other ahead.
-        let origin = told.before((now + 1).0);
+        let origin = reported.before((now + 1).0);
         (self.in_use, self.origin) = (self.in_use, self.origin).max((in_use, origin));
     }
 }

@@ -51,9 +51,11 @@ pub enum SwitchKind {
 /// All switches.
 pub const SWITCHES: [SwitchRow; 28] = {
     use SwitchKind::{Addresses, Count, Flag, LimitedUrls, Millis, ProbePace, Share, Status, Version};
+    /// A switch that changes what Roster does.
     const fn row(name: &'static str, entry: &'static str, kind: SwitchKind, default: &'static str) -> SwitchRow {
         SwitchRow { name, entry, kind, default, acts: true }
     }
+    /// A switch that Roster only stores and shows.
     const fn kept(name: &'static str, entry: &'static str, kind: SwitchKind, default: &'static str) -> SwitchRow {
         SwitchRow { name, entry, kind, default, acts: false }
     }
@@ -125,7 +127,7 @@ impl Default for Switches {
 }
 
 impl Switches {
-    /// Sets a switch, if it exists.
+    /// Sets a switch, without checking the type of the value. Ignores an unknown name.
     pub fn set(&mut self, switch: Switch) {
         if let Some(value) = self.0.get_mut(switch.name.as_str()) {
             *value = switch.value;
@@ -144,6 +146,7 @@ impl Switches {
         self.0.iter().map(|(name, value)| (*name, value))
     }
 
+    /// The value of a boolean switch, or false if it has another type. Panics for an unknown name.
     fn flag(&self, name: &str) -> bool {
         self.0[name].as_bool().unwrap_or_default()
     }
@@ -173,7 +176,7 @@ impl Switches {
         self.0[PUSH_CACHE].as_u64().unwrap_or_default()
     }
 
-    /// Whether instances are checked.
+    /// Whether probes (active health checks) are switched on.
     pub fn checks(&self) -> bool {
         self.flag(CHECKS)
     }
@@ -183,12 +186,14 @@ impl Switches {
         self.0[CHECK_TIMES].as_u64().map_or(1, |times| times.clamp(1, u64::from(u32::MAX)) as u32)
     }
 
-    /// The first version of a client that gets UDP pushes, by the name of the switch.
+    /// The lowest SDK version that gets UDP pushes, from a switch such as `pushVersionOfJava`. Empty for an unknown
+    /// switch.
     pub fn push_version(&self, name: &str) -> &str {
         self.0.get(name).and_then(Value::as_str).unwrap_or_default()
     }
 
-    /// Prefixes of paths with queries, each with the HTTP status that callers get.
+    /// The requests that operators have blocked: each a prefix of path and query, with the HTTP status to answer with.
+    /// Invalid entries are skipped.
     pub fn limited_urls(&self) -> impl Iterator<Item = (&str, u16)> {
         let urls = self.0[LIMITED_URLS].as_object().into_iter().flatten();
         urls.filter_map(|(beginning, status)| Some((beginning.as_str(), u16::try_from(status.as_u64()?).ok()?)))
@@ -228,17 +233,17 @@ impl ServerStatus {
         (ServerStatus::ReadOnly, "READ_ONLY"),
     ];
 
-    /// The status with this name.
+    /// The status with exactly this Nacos name, such as `READ_ONLY`. `None` for any other text.
     pub fn named(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|row| row.1 == name).map(|row| row.0)
     }
 
-    /// Its name.
+    /// The name in the Nacos API, such as `READ_ONLY`.
     pub fn name(self) -> &'static str {
         Self::ALL[self as usize].1
     }
 
-    /// Whether the server handles reads, or writes.
+    /// Whether a server with this status handles reads (`reads` is true) or writes (false).
     pub fn serves(self, reads: bool) -> bool {
         match self {
             ServerStatus::Up => true,

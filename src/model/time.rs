@@ -1,5 +1,5 @@
-//! The two clocks. Timeouts use a monotonic clock, which no change of the wall clock disturbs. Stamps of lists use a hybrid
-//! clock that follows the wall clock, because clients compare stamps of different nodes, also after restarts.
+//! The two clocks. Timeouts use a monotonic clock, which no change of the wall clock disturbs. Stamps of lists use a
+//! hybrid clock that follows the wall clock, because clients compare stamps of different nodes, also after restarts.
 
 use std::{
     fmt,
@@ -57,12 +57,12 @@ impl HybridTime {
         Self(millis << Self::COUNT)
     }
 
-    /// Its millisecond.
+    /// The time in milliseconds since 1970, without the counter.
     pub fn millis(self) -> Millis {
         self.0 >> Self::COUNT
     }
 
-    /// The next time.
+    /// The smallest time after this one.
     pub fn next(self) -> Self {
         Self(self.0.saturating_add(1))
     }
@@ -74,13 +74,13 @@ impl fmt::Debug for HybridTime {
     }
 }
 
-/// A clock that never goes back, not even after a restart. Clients ignore a list whose stamp (`lastRefTime`) is not greater
-/// than that of the list before.
+/// A clock that never goes back, not even after a restart. Clients ignore a list whose stamp (`lastRefTime`) is not
+/// greater than that of the list before.
 ///
 /// The *ceiling* is a time on disk. Stamps stay below it, and after a restart they begin above it.
 ///
-/// The clock follows the fastest clock of the cluster, whose time comes with messages. While it is ahead of the wall clock, it
-/// runs a thousandth slower, until both agree again.
+/// The clock follows the fastest clock of the cluster, whose time comes with messages. While it is ahead of the wall
+/// clock, it runs a thousandth slower, until both agree again.
 #[derive(Clone, Debug)]
 pub struct HybridClock {
     last: Millis,
@@ -114,7 +114,8 @@ impl HybridClock {
         Self { last: first, base: (first, tick), ceiling: first, given: HybridTime::default() }
     }
 
-    /// The hybrid time, in milliseconds.
+    /// Advances the clock and returns its time, in milliseconds since 1970. It never goes back, and is never behind the
+    /// wall clock. While it is ahead of the wall clock, it stops short of the ceiling.
     pub fn now(&mut self, now: Now) -> Millis {
         let run_on = self.run_on(now);
         self.last = self.last.max(run_on.min(self.reach())).max(now.wall);
@@ -125,40 +126,46 @@ impl HybridClock {
         self.last
     }
 
-    /// The time that follows from the ticks, without the ceiling.
+    /// The hybrid time extrapolated with the monotonic clock, ignoring the ceiling. It runs a thousandth slow, so that
+    /// the wall clock can catch up.
     pub fn run_on(&self, now: Now) -> Millis {
         let (from, since) = self.base;
         let elapsed = now.tick.since(since);
         from + elapsed - elapsed / 1_000
     }
 
-    /// The latest time that may follow from ticks.
+    /// How far the extrapolated time may advance: a little below the ceiling, to leave room for stamps.
     fn reach(&self) -> Millis {
         self.ceiling.saturating_sub(Self::ROOM)
     }
 
-    /// Follows the time of another node, unless that is more than `most` ahead of the wall clock.
-    pub fn merge(&mut self, now: Now, told: Millis, most: Millis) -> ClockMerge {
+    /// Moves the clock forward to the time that another node `reported`, if that is later. Ignores a time that is more
+    /// than `limit` milliseconds ahead of the wall clock. The result says which happened, and whether a higher ceiling
+    /// must be stored.
+    pub fn merge(&mut self, now: Now, reported: Millis, limit: Millis) -> ClockMerge {
         let here = self.now(now);
-        // Not `here`, which stands at the ceiling after a pause. A message that waited meanwhile must not set the base back.
-        if told > here.max(self.run_on(now)) {
-            if told > now.wall.saturating_add(most) {
+        // Not `here`, which stands at the ceiling after a pause. A message that waited meanwhile must not set the base
+        // back.
+        if reported > here.max(self.run_on(now)) {
+            if reported > now.wall.saturating_add(limit) {
                 return ClockMerge::Skewed;
             }
-            self.base = (told, now.tick);
+            self.base = (reported, now.tick);
         }
         // A clock that was set forward would reach its ceiling before that is renewed, and stand still.
         let time = self.run_on(now);
         if time + Self::ROOM > self.reach() { ClockMerge::NeedsCeiling(time) } else { ClockMerge::Followed }
     }
 
-    /// A stamp that is not below `floor`, unless that is above the ceiling. Only a service that changes and is read thousands
-    /// of times a second gets so far. It then repeats a stamp, because a restart could repeat a greater one.
+    /// The timestamp (`lastRefTime`) for a list: the hybrid time, raised to `floor` as far as the ceiling allows.
+    ///
+    /// Only a service that changes and is read thousands of times a second reaches the ceiling. It then repeats a
+    /// timestamp, because a greater one could be issued again after a restart.
     pub fn stamp(&mut self, now: Now, floor: Millis) -> Millis {
         let here = self.now(now);
         // After a pause the wall clock may be above the ceiling, which soon follows.
-        let most = if here > self.ceiling { here + Self::ROOM } else { self.ceiling };
-        here.max(floor.min(most))
+        let limit = if here > self.ceiling { here + Self::ROOM } else { self.ceiling };
+        here.max(floor.min(limit))
     }
 
     /// Whether a time comes from a clock that is too far ahead to be followed.
@@ -166,8 +173,9 @@ impl HybridClock {
         time.millis() > self.now(now).saturating_add(limits::FOLLOWED_MILLIS)
     }
 
-    /// A new time that is later than `above`. If that is skewed, it has no effect on other times.
-    pub fn give(&mut self, now: Now, above: HybridTime) -> HybridTime {
+    /// Issues a unique hybrid time that is later than `above`. If `above` is too far ahead to be followed, returns the
+    /// time right after it and leaves the clock where it is.
+    pub fn issue(&mut self, now: Now, above: HybridTime) -> HybridTime {
         if self.is_skewed(now, above) {
             return above.next();
         }
@@ -175,15 +183,17 @@ impl HybridClock {
         self.given
     }
 
-    /// A greater ceiling is on disk.
+    /// Lets the clock advance towards `ceiling`. Call it only after the new ceiling is on disk.
     pub fn raise_ceiling(&mut self, ceiling: Millis) {
         self.ceiling = self.ceiling.max(ceiling);
     }
 }
 
-/// A time in milliseconds since 1970 as text in UTC. The script of the console shows it in the time zone of the browser.
+/// Formats milliseconds since 1970 as RFC 3339 in UTC, in whole seconds, such as `2025-01-31T12:00:00Z`.
 pub fn moment(at: Millis) -> String {
-    humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(at)).to_string()
+    /// The last time that RFC 3339 can express.
+    const LATEST: Millis = 253_402_300_799_999;
+    humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(at.min(LATEST))).to_string()
 }
 
 #[cfg(test)]
@@ -254,10 +264,10 @@ mod tests {
     #[test]
     fn times_are_given_once() {
         let mut clock = HybridClock::above(0, Tick(0));
-        let first = clock.give(at(0, 1_000), HybridTime::default());
-        let second = clock.give(at(0, 1_000), HybridTime::default());
+        let first = clock.issue(at(0, 1_000), HybridTime::default());
+        let second = clock.issue(at(0, 1_000), HybridTime::default());
         assert!(first < second && second.millis() == 1_000);
-        assert!(clock.give(at(0, 1_000), HybridTime::at(3_000)) > HybridTime::at(3_000));
+        assert!(clock.issue(at(0, 1_000), HybridTime::at(3_000)) > HybridTime::at(3_000));
     }
 
     #[test]
@@ -266,7 +276,6 @@ mod tests {
         assert_eq!(Tick(3).since(Tick(7)), 0);
     }
 
-    /// Seed 664426 of `tests/sim`.
     #[test]
     fn a_lead_outlasts_a_pause_in_which_the_wall_clock_passes_the_ceiling() {
         let (mut clock, resumed) = (HybridClock::above(105_000, Tick(0)), Now { tick: Tick(20_000), wall: 120_000 });

@@ -2,7 +2,8 @@
 //!
 //! 1. The client sends a `ServerCheckRequest`, and gets the id of its connection.
 //! 2. The client opens the stream for pushes, and sends a `ConnectionSetupRequest` on it.
-//! 3. The server does not acknowledge that request. So the client repeats a `HealthCheckRequest` until the server accepts it.
+//! 3. The server does not acknowledge that request. So the client repeats a `HealthCheckRequest` until the server
+//!    accepts it.
 
 use std::{convert::Infallible, time::Duration};
 
@@ -69,9 +70,12 @@ pub struct MessageHead {
     connection_id: Option<String>,
     /// The format of a config, such as `yaml`, in a `ConfigQueryResponse`.
     pub content_type: Option<String>,
+    /// The MD5 of its content.
+    pub md5: Option<String>,
 }
 
 impl MessageHead {
+    /// Parses the common fields of a JSON message. `kind` names the message in the error.
     fn read(kind: &str, body: &[u8]) -> Result<Self, NacosClientError> {
         serde_json::from_slice(body).map_err(|error| NacosClientError::Malformed(format!("{kind}: {error}")))
     }
@@ -110,7 +114,8 @@ pub struct HandshakeOptions {
     pub poll_interval: Duration,
 }
 
-/// The stream of a connection that is set up. Dropping it ends the stream, and the server removes the client's instances.
+/// The stream of a connection that is set up. Dropping it ends the stream, and the server removes the client's
+/// instances.
 pub struct PushStream {
     /// The id that the server gave the connection.
     pub connection_id: Option<String>,
@@ -133,8 +138,8 @@ impl Drop for PushStream {
 impl NacosChannel {
     /// Sets up the connection, and returns when the server accepts calls on it.
     ///
-    /// From then on a task acknowledges the server's requests and passes them to `on_request`, which must not block. If the stream
-    /// ends before the [`PushStream`] is dropped, `on_end` gets the reason.
+    /// From then on a task acknowledges the server's requests and passes them to `on_request`, which must not block. If
+    /// the stream ends before the [`PushStream`] is dropped, `on_end` gets the reason.
     pub async fn handshake(
         &self,
         options: HandshakeOptions,
@@ -179,7 +184,8 @@ impl NacosChannel {
         }
     }
 
-    /// Sends a request of the type `kind`. Returns the type and the JSON of the response, without reading them.
+    /// Sends a request of the type `kind`. Returns the type and the unparsed JSON of the response, so an error response
+    /// of Nacos is `Ok` too. Fails for a gRPC error or a timeout.
     pub async fn send(
         &self,
         kind: &str,
@@ -195,6 +201,8 @@ impl NacosChannel {
         Ok(open(response.map_err(|_| NacosClientError::Timeout(self.timeout))??.into_inner()))
     }
 
+    /// Opens the stream for pushes and sends the set-up on it. Then acknowledges each known request of the server and
+    /// passes it to `on_request`. Returns only with the reason why the stream ended.
     async fn read_stream(
         self,
         client_version: &str,
@@ -214,7 +222,8 @@ impl NacosChannel {
         send("ConnectionSetupRequest", setup).await?;
 
         let mut grpc = BiRequestStreamClient::new(self.channel).max_decoding_message_size(self.max_message_bytes);
-        // Nacos sends the response headers only with its first push, so this may wait for ever. Health checks notice if it is gone.
+        // Nacos sends the response headers only with its first push, so this may wait for ever. Health checks notice if
+        // it is gone.
         let mut incoming = grpc.request_bi_stream(ReceiverStream::new(outgoing)).await?.into_inner();
         while let Some(message) = incoming.message().await? {
             let arrived = Instant::now();

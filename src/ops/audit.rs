@@ -6,10 +6,13 @@ use roster_wire::proto::operator::{AuditAnswer, AuditRequest};
 use crate::{Gathered, Ops, OpsError};
 
 impl Ops {
-    /// The entries of all nodes, the newest first.
+    /// Returns the newest audit entries of all nodes that match the filter, up to its limit and the newest first. Nodes
+    /// that do not respond are named in the result, and are no error.
     pub async fn audit_trail(&self, filter: AuditFilter) -> Result<Gathered<AuditEntry>, OpsError> {
         let AuditFilter { target, user, operation, within, limit } = filter.clone();
-        let (target, user, operation) = (target.into(), user.into(), operation.into());
+        let target = target.into();
+        let user = user.into();
+        let operation = operation.into();
         let others = self.other_nodes();
         let remote = others.gather(
             AuditRequest { target, user, operation, within, limit: limit as u64 },
@@ -26,6 +29,7 @@ impl Ops {
         Ok(all)
     }
 
+    /// Reads the entries that match the filter from this node's audit trail on disk.
     pub(super) async fn local_audit_trail(&self, filter: AuditFilter) -> Result<Vec<AuditEntry>, OpsError> {
         let entries = self.authorizer.audit.read(self.connections.runtime().clock().now().wall, filter).await;
         entries.map_err(|error| OpsError::Read("the audit trail", error))

@@ -13,7 +13,7 @@ use tokio::task::spawn_blocking;
 
 use crate::{Gathered, Ops, OpsError};
 
-/// The most clients that a node finds, and that a response has.
+/// Limit for the clients that each node finds, and for the merged result.
 pub const MAX_CLIENTS: usize = 50;
 /// The most services that are named for each client.
 const MAX_SERVICES: usize = 20;
@@ -38,22 +38,25 @@ pub struct ClientMatch {
     pub agent: String,
     /// The application. May be empty.
     pub app: String,
-    /// `MAX_SERVICES` of the services at most.
+    /// The services that the client subscribes to, cut to `MAX_SERVICES`.
     pub services: Vec<ServiceKey>,
-    /// How many services there are.
+    /// The number of subscribed services before the cut.
     pub count: usize,
 }
 
 impl ClientQuery {
+    /// Whether the client has the wanted IP, and each word of `text` matches its IP or its application.
     fn matches(&self, client: &Client, attributes: &Attributes) -> bool {
-        let (ip, app) = (client.id.host_port().0, attributes.app.to_lowercase());
+        let ip = client.id.host_port().0;
+        let app = attributes.app.to_lowercase();
         let is_there = self.ip.is_empty() || ip == self.ip;
         is_there && self.text.to_lowercase().split_whitespace().all(|word| ip.starts_with(word) || app.contains(word))
     }
 }
 
 impl Ops {
-    /// The clients of all nodes, sorted by application. `ClientQuery` describes `text` and `ip`.
+    /// Searches all nodes for clients that subscribe to a service that the principal may read. Returns at most
+    /// [`MAX_CLIENTS`], sorted by application. `ClientQuery` describes `text` and `ip`.
     pub async fn find_clients(
         self: &Arc<Self>,
         principal: &Principal,
@@ -82,11 +85,13 @@ impl Ops {
         Ok(all)
     }
 
-    /// The clients of this node. It looks at each one that subscribes to something, and at no others.
+    /// Finds the clients of this node that match the query. Scans all subscribers, so it runs on a blocking thread.
+    /// Clients without a subscription are never found.
     pub(super) async fn local_clients(self: &Arc<Self>, query: ClientQuery) -> Result<Vec<ClientMatch>, OpsError> {
         let ops = self.clone();
         let found = spawn_blocking(move || {
-            let (views, rules) = (ops.unfiltered()?, ops.authorizer.rules());
+            let views = ops.unfiltered()?;
+            let rules = ops.authorizer.rules();
             let found = views.subscribers().filter_map(|client| {
                 // Some clients name their application only when they subscribe.
                 let may_match = client.attributes().app.is_empty() || query.matches(&client, client.attributes());
@@ -120,6 +125,7 @@ impl Ops {
     }
 }
 
+/// Decodes the clients that another node found. Invalid service names are left out.
 fn decode(response: proto::ClientsAnswer) -> Option<Vec<ClientMatch>> {
     let client = |proto::FoundClient { client, agent, app, services, count }| {
         let services = services.iter().filter_map(|service| decode_service(Some(service)).ok()).collect();

@@ -1,7 +1,7 @@
 //! Counts the connected clients of all nodes, and rebalances them (decision 61).
 //!
-//! A node can only ask a client to reconnect. Where the client goes depends on its SDK, its list of servers and any proxy. So
-//! rebalancing works in rounds, and stops when they do not help.
+//! A node can only ask a client to reconnect. Where the client goes depends on its SDK, its list of servers and any
+//! proxy. So rebalancing works in rounds, and stops when they do not help.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -29,22 +29,25 @@ const ROUND: Duration = Duration::from_secs(5);
 /// How eagerly clients are moved.
 #[derive(Clone, Copy)]
 struct RebalancePolicy {
-    /// How far a node may be above the average: as a share of it, and in connections at least.
-    tolerance: (f64, f64),
+    /// How far a node may be above the average, as a fraction of the average.
+    tolerance: f64,
+    /// The lower bound of that tolerance, in connections.
+    min_tolerance: f64,
     /// The share of its connections that the fullest node moves in one round.
     step: f64,
 }
 
 impl RebalancePolicy {
-    const AUTOMATIC: Self = Self { tolerance: (0.1, 1.0), step: 0.1 };
-    const MANUAL: Self = Self { tolerance: (0.05, 0.0), step: 0.25 };
+    const AUTOMATIC: Self = Self { tolerance: 0.1, min_tolerance: 1.0, step: 0.1 };
+    const MANUAL: Self = Self { tolerance: 0.05, min_tolerance: 0.0, step: 0.25 };
 
-    /// The most connections that a node keeps in the next round. None if the nodes are balanced.
+    /// How many connections a node may keep in the next round, given the counts of all nodes. `None` if they are
+    /// balanced.
     fn keep(self, counts: &[u64]) -> Option<u64> {
-        let (average, (share, least)) = (average(counts), self.tolerance);
-        let limit = (average + (average * share).max(least)).ceil() as u64;
-        let most = *counts.iter().max()?;
-        (most > limit).then(|| limit.max((most as f64 * (1.0 - self.step)) as u64))
+        let average = average(counts);
+        let limit = (average + (average * self.tolerance).max(self.min_tolerance)).ceil() as u64;
+        let fullest = *counts.iter().max()?;
+        (fullest > limit).then(|| limit.max((fullest as f64 * (1.0 - self.step)) as u64))
     }
 }
 
@@ -61,7 +64,8 @@ struct RebalanceProgress {
 }
 
 impl RebalanceProgress {
-    /// Takes the counts before a round, and returns whether it is worth trying. Once it is not, that stays so.
+    /// Records the nodes' connection counts before a round, and returns whether the round is worth trying. After
+    /// [`FUTILE_ROUNDS`] rounds in a row without a better balance, the answer stays false.
     fn is_promising(&mut self, counts: &[u64]) -> bool {
         let average = average(counts);
         let imbalance: f64 = counts.iter().map(|count| (*count as f64 - average).powi(2)).sum();
@@ -91,7 +95,8 @@ pub struct RebalanceReport {
 }
 
 impl Ops {
-    /// Moves clients away from this node if the request says so. Returns its number of connections, and the load of its machine.
+    /// Returns this node's number of connections, the load of its machine, and whether it can take clients. If the
+    /// request has `keep`, first asks the clients beyond that number to reconnect elsewhere.
     pub(super) fn local_connections(&self, request: &ConnectionsRequest) -> ConnectionsAnswer {
         if let Some(keep) = request.keep {
             let targets: Vec<_> = request.targets.iter().filter_map(|address| address.rsplit_once(':')).collect();
@@ -107,6 +112,8 @@ impl Ops {
         self.ask_nodes(ConnectionsRequest::default()).await
     }
 
+    /// Asks all nodes, including this one, for their connections, and has them move surplus clients if the request has
+    /// `keep`. Returns the responses that arrive, sorted by address.
     async fn ask_nodes(&self, request: ConnectionsRequest) -> NodeResponses<ConnectionsAnswer> {
         let own = (self.cluster().address.clone(), self.local_connections(&request));
         let mut nodes = self
@@ -118,7 +125,8 @@ impl Ops {
         nodes
     }
 
-    /// The number of connections of each node that is not down.
+    /// The number of connections of each node that is not down. Fails if one of these nodes is silent or not ready,
+    /// because a moved client might end up there.
     async fn movable_counts(&self) -> Result<BTreeMap<CompactString, u64>, RebalanceError> {
         let nodes = self.connection_counts().await;
         let silent = self.other_nodes().silent(&|peer| nodes.iter().any(|(node, _)| node == peer));
@@ -135,7 +143,8 @@ impl Ops {
             .collect()
     }
 
-    /// Makes one round, unless the nodes are balanced or the last rounds did not help. Returns whether it did.
+    /// Runs one round of rebalancing: nodes with too many connections ask clients to reconnect elsewhere. Returns false
+    /// without doing so if the nodes are balanced or the last rounds did not help.
     async fn move_surplus(
         &self,
         nodes: &BTreeMap<CompactString, u64>,
@@ -163,17 +172,23 @@ impl Ops {
         true
     }
 
-    /// Nodes that are more than `factor` above the average ask all their surplus clients at once to connect to another node.
+    /// Nodes that are more than `factor` above the average ask all their surplus clients at once to connect to another
+    /// node. `factor` is a fraction of the average number of connections. Does not wait until the clients have moved.
+    /// Fails if a node that is not down is silent or not ready.
     pub async fn balance_connections(&self, factor: f64) -> Result<(), RebalanceError> {
-        let policy = RebalancePolicy { tolerance: (factor, 0.0), step: 1.0 };
+        let policy = RebalancePolicy { tolerance: factor, min_tolerance: 0.0, step: 1.0 };
         self.move_surplus(&self.movable_counts().await?, policy, &mut RebalanceProgress::default()).await;
         Ok(())
     }
 
-    /// Moves clients until the nodes are balanced, or until that stops helping. It takes less than [`OPERATION_TIMEOUT`].
+    /// Moves clients until the nodes are balanced, or until that stops helping. It takes less than
+    /// [`OPERATION_TIMEOUT`]. Fails if a node that is not down is silent or not ready, even after some clients have
+    /// moved.
     pub async fn rebalance(&self) -> Result<RebalanceReport, RebalanceError> {
-        let (before, began) = (self.movable_counts().await?, Instant::now());
-        let (mut after, mut progress) = (before.clone(), RebalanceProgress::default());
+        let before = self.movable_counts().await?;
+        let began = Instant::now();
+        let mut after = before.clone();
+        let mut progress = RebalanceProgress::default();
         while began.elapsed() + 2 * ROUND < OPERATION_TIMEOUT
             && self.move_surplus(&after, RebalancePolicy::MANUAL, &mut progress).await
         {
@@ -184,8 +199,8 @@ impl Ops {
         Ok(RebalanceReport { balanced, before, after })
     }
 
-    /// Makes a small round after each `interval` in which the members did not change. Only the node with the lowest address does so.
-    /// Never completes.
+    /// Runs a small round of rebalancing after each `interval` in which the members did not change. Only the node with
+    /// the lowest address does so, and only while all members are up. Never completes.
     pub async fn rebalance_regularly(self: Arc<Self>, interval: Duration) {
         let mut progress = RebalanceProgress::default();
         loop {
@@ -206,7 +221,8 @@ impl Ops {
 mod tests {
     use super::*;
 
-    /// Rebalances clients that go from each node to its `next` one. Returns the counts in the end, and the number of rounds.
+    /// Rebalances clients that go from each node to its `next` one. Returns the counts in the end, and the number of
+    /// rounds.
     fn rebalanced(mut counts: [u64; 3], policy: RebalancePolicy, next: [usize; 3]) -> ([u64; 3], u32) {
         let (mut progress, mut rounds) = (RebalanceProgress::default(), 0);
         while let Some(keep) = policy.keep(&counts).filter(|_| progress.is_promising(&counts)) {

@@ -24,7 +24,7 @@ const MAX_NAMED: usize = 200;
 pub struct Dependency {
     /// None for callers that register no service.
     pub service: Option<ServiceKey>,
-    /// For these: their application, or else their IP address.
+    /// For a caller that registers no service: its application, or else its IP address. Otherwise empty.
     pub app: CompactString,
     /// The number of connections.
     pub clients: u64,
@@ -50,6 +50,7 @@ impl DependencyCounts {
         *self.0.entry((service, app.into())).or_default() += clients;
     }
 
+    /// Adds the counts that one node reported, except those of services that the principal may not read.
     fn merge(&mut self, all: &[proto::Dependency], principal: &Principal) {
         for proto::Dependency { service, app, clients } in all {
             match service.as_ref().map(|service| decode_service(Some(service))) {
@@ -60,6 +61,7 @@ impl DependencyCounts {
         }
     }
 
+    /// The first [`MAX_NAMED`] dependencies: services before applications, each with the most connections first.
     fn sorted(self) -> impl Iterator<Item = Dependency> {
         let mut all = Vec::from_iter(self.0);
         all.sort_by_key(|((service, _), clients)| (service.is_none(), Reverse(*clients)));
@@ -76,22 +78,31 @@ impl DependencyCounts {
     }
 }
 
-/// What the clients of this node say about a service. Many clients subscribe to their own service, which is no dependency.
+/// Counts the callers of a service, and optionally its callees, among the clients of this node. Many clients subscribe
+/// to their own service, which is no dependency.
 fn of_service(views: &Views, key: &ServiceKey, with_callees: bool) -> proto::ServiceDependencies {
     let Some(view) = views.find(key).map(|service| service.view()) else { return Default::default() };
-    let [mut callers, mut callees]: [DependencyCounts; 2] = Default::default();
+    let mut callers = DependencyCounts::default();
+    let mut callees = DependencyCounts::default();
     for subscription in view.subscribers.values() {
         let published = views.published_by(&subscription.client);
         if published.is_empty() {
-            let (app, (ip, _)) = (&subscription.attributes().app, subscription.client.id.host_port());
+            let app = &subscription.attributes().app;
+            let (ip, _) = subscription.client.id.host_port();
             // Java clients without a name call themselves "unknown" or "-".
             callers.add(None, if ["", "-", "unknown"].contains(&app.as_str()) { ip } else { app }, 1);
         }
-        published.iter().filter(|one| *one.key != *key).for_each(|one| callers.add(Some(one.key.clone()), "", 1));
+        for one in published.iter().filter(|one| *one.key != *key) {
+            callers.add(Some(one.key.clone()), "", 1);
+        }
     }
-    for publisher in view.publications.values().filter(|_| with_callees) {
-        let subscribed = views.subscribed_by(&publisher.client);
-        subscribed.iter().filter(|one| *one.key != *key).for_each(|one| callees.add(Some(one.key.clone()), "", 1));
+    if with_callees {
+        for publisher in view.publications.values() {
+            let subscribed = views.subscribed_by(&publisher.client);
+            for one in subscribed.iter().filter(|one| *one.key != *key) {
+                callees.add(Some(one.key.clone()), "", 1);
+            }
+        }
     }
     let subscribers = view.subscribers.len() as u64;
     proto::ServiceDependencies { subscribers, callers: callers.encode(), callees: callees.encode() }
@@ -108,7 +119,8 @@ impl Ops {
         Ok((all.pop().unwrap_or_default(), silent))
     }
 
-    /// The same for several services, in their order. Callers and callees that the principal may not read are left out.
+    /// Sums up the dependencies of each service over all nodes, in the order of `services`, and also returns the nodes
+    /// that did not respond. Callers and callees that the principal may not read are left out.
     pub(super) async fn gather_dependencies(
         self: &Arc<Self>,
         principal: &Principal,
@@ -131,7 +143,9 @@ impl Ops {
         let (own, responses) = tokio::join!(local, remote);
         let answers = others.merge(vec![own?], responses);
         let merged = (0..services.len()).map(|place| {
-            let (mut subscribers, [mut callers, mut callees]) = (0, <[DependencyCounts; 2]>::default());
+            let mut subscribers = 0;
+            let mut callers = DependencyCounts::default();
+            let mut callees = DependencyCounts::default();
             for part in answers.entries.iter().filter_map(|(_, answer)| answer.services.get(place)) {
                 subscribers += part.subscribers;
                 callers.merge(&part.callers, principal);
@@ -142,6 +156,7 @@ impl Ops {
         Ok((merged.collect(), answers.silent))
     }
 
+    /// Counts the dependencies of the requested services among this node's clients, on a blocking thread.
     pub(super) async fn local_dependencies(
         self: &Arc<Self>,
         proto::DependenciesRequest { services, callees }: proto::DependenciesRequest,

@@ -1,7 +1,7 @@
 //! Drains an instance: takes it out of all lists, and waits until no client uses it any more.
 //!
-//! Each node knows which list its subscribers have acknowledged. So the node that is asked also asks the others. Programs that
-//! read lists over HTTP or DNS acknowledge nothing. They may use a list for a fixed time.
+//! Each node knows which list its subscribers have acknowledged. So the node that is asked also asks the others.
+//! Programs that read lists over HTTP or DNS acknowledge nothing. They may use a list for a fixed time.
 
 use std::{sync::Arc, time::Duration};
 
@@ -23,10 +23,11 @@ use crate::{Ops, OpsError};
 
 /// How long a node waits for its subscribers before it answers what is left. Shorter than the timeout between nodes.
 const ROUND: Duration = Duration::from_secs(1);
-/// The first and the longest pause between two polls of the subscribers.
-const PAUSES: [Duration; 2] = [Duration::from_millis(5), Duration::from_millis(200)];
-/// Clients of a node that hangs have found another one after so many milliseconds of silence. Java and Go need the longest: three
-/// checks of 3 s, 5 s apart.
+/// The first pause between two polls of the subscribers. It doubles up to [`MAX_PAUSE`].
+const FIRST_PAUSE: Duration = Duration::from_millis(5);
+const MAX_PAUSE: Duration = Duration::from_millis(200);
+/// Clients of a node that hangs have found another one after so many milliseconds of silence. Java and Go need the
+/// longest: three checks of 3 s, 5 s apart.
 const FAILOVER_MILLIS: Millis = 30_000;
 /// The most clients that a response names.
 const MAX_LISTED: usize = 100;
@@ -78,14 +79,15 @@ fn is_complete(progress: &DrainAnswer) -> bool {
     progress.known && progress.count == 0 && progress.readers == 0
 }
 
-/// Hides an instance from `at` on, or shows it again.
+/// The Raft proposal that drains an instance as of `at`, or undrains it if `at` is `None`.
 fn proposal(service: &ServiceKey, address: &Address, at: Option<HybridTime>) -> Proposal {
     Proposal::Metadata(MetadataOperation::Drain { service: service.clone(), address: address.clone(), at })
 }
 
 impl Ops {
-    /// Drains instances. After the last acknowledgement it waits for `grace`, because a client may have chosen the instance just
-    /// before, and its call must still arrive.
+    /// Hides the target's instances from all lists through Raft, and waits until no client uses them. Then it waits for
+    /// `grace`, because a client may have chosen an instance just before. After `timeout` the instances stay hidden,
+    /// and the report has `drained: false`. A target without instances counts as drained.
     pub async fn drain(
         &self,
         DrainTarget { service, ip, port }: &DrainTarget<'_>,
@@ -93,7 +95,8 @@ impl Ops {
         grace: Duration,
         propose: Proposer<'_>,
     ) -> Result<DrainReport, OpsError> {
-        let (start, mut drains) = (Instant::now(), Vec::new());
+        let start = Instant::now();
+        let mut drains = Vec::new();
         for (address, published) in self.addresses_at(service, ip, *port)? {
             drains.push(self.begin_drain(propose, service, address, published).await?);
         }
@@ -108,7 +111,8 @@ impl Ops {
         Ok(DrainReport { instances: drains.len(), elapsed: start.elapsed(), ..result })
     }
 
-    /// Puts drained instances back into the lists. Returns their number.
+    /// Puts the target's instances back into the lists, through Raft. Returns the number of instances with this IP and
+    /// port, whether or not they were drained.
     pub async fn undrain(&self, target: &DrainTarget<'_>, propose: Proposer<'_>) -> Result<usize, OpsError> {
         let all = self.addresses_at(&target.service, target.ip, target.port)?;
         for (address, _) in &all {
@@ -117,7 +121,8 @@ impl Ops {
         Ok(all.len())
     }
 
-    /// The instances with this IP and port that lists show, and when each was published.
+    /// The address of each registered instance of a service with this IP and port, one for each cluster, and the time
+    /// of its newest registration. Drained and disabled instances are included.
     pub fn addresses_at(
         &self,
         service: &Authorized<ServiceKey>,
@@ -139,6 +144,7 @@ impl Ops {
         Ok(all)
     }
 
+    /// Hides the instance through Raft, unless an earlier drain already covers its registration at `published`.
     async fn begin_drain(
         &self,
         propose: Proposer<'_>,
@@ -148,7 +154,7 @@ impl Ops {
     ) -> Result<ActiveDrain, OpsError> {
         let known = self.service(service)?.and_then(|(_, view)| view.drained(&address));
         if let Some(known) = known.filter(|known| known.at >= published) {
-            // It is hidden already. Another time would begin the wait for readers again.
+            // The instance is hidden already. A new drain time would restart the wait for HTTP and DNS readers.
             return Ok(ActiveDrain { service: service.clone(), address, at: known.at });
         }
         let at = drain_time(self.connections.runtime().time(), published);
@@ -156,7 +162,8 @@ impl Ops {
         Ok(ActiveDrain { service: service.clone(), address, at })
     }
 
-    /// When the instance was registered, if that was after `at`.
+    /// The time of the drained instance's newest registration, if that is after `at`. A drain as of `at` then no longer
+    /// hides it.
     fn registered_after(&self, drain: &ActiveDrain, at: HybridTime) -> Result<Option<HybridTime>, NodeError> {
         let all = self.addresses_at(&drain.service, &drain.address.ip, drain.address.port)?;
         Ok(all
@@ -164,7 +171,8 @@ impl Ops {
             .find_map(|(address, published)| (address == drain.address && published > at).then_some(published)))
     }
 
-    /// Waits until nobody uses any of the instances, or until `end`.
+    /// Waits for one drain after the other, at most until `end`. Returns the report of the first that is incomplete, or
+    /// else that of the last.
     async fn wait_for_all(
         &self,
         propose: Proposer<'_>,
@@ -181,7 +189,8 @@ impl Ops {
         Ok(result)
     }
 
-    /// Waits until nobody uses the instance any more, or until `end`. Drains it again if it is registered again.
+    /// Polls all nodes until no client uses the instance any more. At `end` it gives up, and the report names who still
+    /// may. If the instance is registered again meanwhile, it is drained again, and `drain` is updated.
     async fn wait(
         &self,
         propose: Proposer<'_>,
@@ -191,7 +200,9 @@ impl Ops {
         loop {
             let others = self.other_nodes();
             let Address { ip, port, cluster } = &drain.address;
-            let (service, ip, cluster) = (Some(encode_service(&drain.service)), ip.to_string(), cluster.to_string());
+            let service = Some(encode_service(&drain.service));
+            let ip = ip.to_string();
+            let cluster = cluster.to_string();
             let request = DrainRequest { service, ip, port: u32::from(*port), cluster, at: drain.at.0 };
             let remote = others.gather(request, |mut node, request| async move { node.drain(request).await }, Some);
             let (own, answers) = tokio::join!(self.local_drain_progress(drain), remote);
@@ -215,6 +226,10 @@ impl Ops {
             if complete || Instant::now() >= end {
                 return Ok(DrainReport { drained: complete, ..result });
             }
+            // The nodes that have nothing to wait for answer at once.
+            if !result.silent_nodes.is_empty() {
+                tokio::time::sleep(MAX_PAUSE).await;
+            }
             // Its client may have registered again, or this node had not heard of the last registration yet.
             if let Some(published) = self.registered_after(drain, drain.at)? {
                 *drain = self.begin_drain(propose, &drain.service, drain.address.clone(), published).await?;
@@ -229,24 +244,28 @@ impl Ops {
         down.filter(|member| member.heard.is_some_and(|ago| ago < FAILOVER_MILLIS)).map(|member| member.peer.address)
     }
 
-    /// Who may still use the instance, as far as this node knows. Answers at once if nobody does, and otherwise after a while.
+    /// Reports which clients of this node may still use the drained instance. Returns as soon as none does, and at the
+    /// latest after [`ROUND`].
     pub(super) async fn local_drain_progress(&self, drain: &ActiveDrain) -> Result<DrainAnswer, NodeError> {
-        let (end, [mut pause, longest]) = (Instant::now() + ROUND, PAUSES);
+        let end = Instant::now() + ROUND;
+        let mut pause = FIRST_PAUSE;
         loop {
             let progress = self.drain_progress_now(drain)?;
             if is_complete(&progress) || Instant::now() + pause >= end {
                 return Ok(progress);
             }
             tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(longest);
+            pause = (pause * 2).min(MAX_PAUSE);
         }
     }
 
+    /// Counts the Nacos and xDS clients of this node that have not acknowledged a list without the instance. The answer
+    /// is not `known` if this node has not applied the drain yet, or if the instance was registered again since.
     fn drain_progress_now(&self, drain: &ActiveDrain) -> Result<DrainAnswer, NodeError> {
         let Some((service, view)) = self.service(&drain.service)? else { return Ok(DrainAnswer::default()) };
         let drained = view.drained(&drain.address).filter(|drained| drained.at >= drain.at);
         let Some(drained) = drained else { return Ok(DrainAnswer::default()) };
-        // Then lists have the instance again, and acknowledgements prove nothing.
+        // After a new registration, lists show the instance again, and acknowledgements prove nothing.
         if self.registered_after(drain, drained.at)?.is_some() {
             return Ok(DrainAnswer::default());
         }
@@ -261,7 +280,8 @@ impl Ops {
         self.each_unacked(&drain.service, drained.before, &mut |subscription, millis| {
             progress.count += 1;
             if progress.waiting.len() < MAX_LISTED {
-                let (client, of) = (subscription.client.id.to_string(), subscription.attributes());
+                let client = subscription.client.id.to_string();
+                let of = subscription.attributes();
                 progress.waiting.push(Waiting { client, agent: of.agent.to_string(), app: of.app.to_string(), millis });
             }
         })?;
@@ -269,7 +289,8 @@ impl Ops {
     }
 }
 
-/// A drain hides what was published until this time. The instance may come from a node whose clock is ahead.
+/// Chooses the time of a drain, which hides all earlier registrations. It is after both `now` and `published`, because
+/// the instance may come from a node whose clock is ahead.
 fn drain_time(now: Millis, published: HybridTime) -> HybridTime {
     HybridTime::at(now.max(published.millis()) + 1)
 }

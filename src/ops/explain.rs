@@ -36,7 +36,7 @@ pub struct ExplainQuery {
     pub ip: Option<String>,
     /// Only instances with this port.
     pub port: Option<u16>,
-    /// Milliseconds until now.
+    /// How far to look back, in milliseconds.
     pub within: Millis,
     /// Limit for the events of each node.
     pub limit: usize,
@@ -71,64 +71,76 @@ fn decode_events(ExplainAnswer { events, begins, cut, node }: ExplainAnswer) -> 
 }
 
 impl Ops {
-    /// Merges the events of all nodes. Services that the principal may not read are left out.
+    /// Answers `roster explain`: merges the recorded events of all nodes, and for a service or an IP adds the current
+    /// instances and a summary. Services that the principal may not read are left out. Fails if this node's flight
+    /// recorder is off.
     pub async fn explain(
         self: &Arc<Self>,
         principal: &Principal,
         ExplainQuery { service, ip, port, within, limit, language }: ExplainQuery,
     ) -> Result<ExplainReport, OpsError> {
         let is_about_all = service.is_none() && ip.is_none();
-        let (time, now) = (self.connections.runtime().time(), self.connections.runtime().clock().now().wall);
+        let time = self.connections.runtime().time();
+        let now = self.connections.runtime().clock().now().wall;
         // After a restart the time of events is ahead of the clock for a while.
-        let (ahead, since) = (time.saturating_sub(now), time.saturating_sub(within));
-        let (service, most) = (service.map(Authorized::into_inner), limit.min(MAX_EVENTS));
+        let ahead = time.saturating_sub(now);
+        let since = time.saturating_sub(within);
+        let service = service.map(Authorized::into_inner);
+        let limit = limit.min(MAX_EVENTS);
         let request = ExplainRequest {
             service: service.as_ref().map(encode_service),
             ip: ip.clone(),
             port: port.map(Into::into),
             since,
-            most: most as u64,
+            most: limit as u64,
         };
-        let (filter, others) = (EventFilter { service, ip, port, since, most }, self.other_nodes());
+        let filter = EventFilter { service, ip, port, since, limit };
+        let others = self.other_nodes();
         let local = async {
             let _turn = self.scans.turn(principal.party()).await;
             self.local_events(filter.clone()).await
         };
         let remote =
             others.gather(request, |mut node, request| async move { node.explain(request).await }, decode_events);
-        let ((own, mut all), cluster) = (tokio::join!(local, remote), self.cluster());
+        let (own, mut all) = tokio::join!(local, remote);
+        let cluster = self.cluster();
         all.push((cluster.address.clone(), (cluster.this.node, own?)));
         let silent = others.silent(&|peer| all.iter().any(|(node, _)| node == peer));
-        let (mut begins, mut is_cut, mut sources) = (since, false, Vec::new());
+        let mut begins = since;
+        let mut is_cut = false;
+        let mut sources = Vec::new();
         for (address, (node, found)) in all {
             begins = begins.max(found.begins);
             is_cut |= found.is_cut;
             sources.push(NodeEvents { node, address, events: found.events });
         }
         let names = cluster.peers.iter().filter_map(|peer| Some((peer.id()?, peer.address.clone())));
-        let (mut timeline, begins) = (Timeline::new(sources, names), begins.saturating_sub(ahead));
+        let mut timeline = Timeline::new(sources, names);
+        let begins = begins.saturating_sub(ahead);
         timeline.language = language;
         timeline.retain(|service| principal.may_read(service));
-        // Otherwise it would tell whether foreign services have events at an address.
+        // `is_cut` must not reveal that services which the principal may not read have events at this address.
         is_cut &= filter.ip.is_none() || timeline.moments.iter().any(|moment| moment.service.is_some());
-        let (mut instances, mut sentences) = Default::default();
+        let mut instances = BTreeMap::new();
+        let mut sentences = Vec::new();
         if !is_about_all {
             timeline.begin_with_services();
-            instances = self.registered(principal, &filter, &self.still_held(&timeline), ahead).await?;
+            instances = self.registered_instances(principal, &filter, &self.still_leased(&timeline), ahead).await?;
             let asked = ExplainScope { service: filter.service, ip: filter.ip.map(Into::into), port, begins };
             sentences = answer(&asked, &timeline, &instances);
         }
         Ok(ExplainReport { answer: sentences, instances, timeline, begins, now, is_cut, silent, down: others.down() })
     }
 
-    /// Reads the flight recorder of this node.
+    /// Reads the matching events from this node's flight recorder. Fails if that is off.
     pub(crate) async fn local_events(&self, filter: EventFilter) -> Result<FoundEvents, OpsError> {
         let events = self.recorder.as_ref().ok_or(OpsError::RecorderOff)?.read(filter).await;
         events.map_err(|error| OpsError::Read("the files of the flight recorder", error))
     }
 
-    /// The publications whose holds are in the timeline, and go on. A hold ends without an event if the lost node returns.
-    fn still_held(&self, timeline: &Timeline) -> BTreeSet<PublicationId> {
+    /// The publications that got a lease in the timeline, and still have it. The engine must be asked, because a lease
+    /// ends without an event if the lost node returns.
+    fn still_leased(&self, timeline: &Timeline) -> BTreeSet<PublicationId> {
         let holds = timeline.moments.iter().filter_map(|moment| match &moment.kind {
             EventKind::Held { client, .. } => {
                 Some(PublicationId { client: client.clone(), service: moment.service.clone()? })
@@ -143,8 +155,9 @@ impl Ops {
         held
     }
 
-    /// The instances that are registered now.
-    async fn registered(
+    /// The current state of the registered instances that match the filter and that the principal may read. `held` has
+    /// the publications under a lease, and `ahead` is the lead of the hybrid clock over the wall clock.
+    async fn registered_instances(
         self: &Arc<Self>,
         principal: &Principal,
         filter: &EventFilter,
@@ -159,14 +172,15 @@ impl Ops {
                 self.with_index(principal, true, move |search, _| search.all(&start)).await?
             }
         };
-        let (mut all, origins) = (BTreeMap::new(), self.bridges.origins());
+        let mut all = BTreeMap::new();
+        let origins = self.bridges.origins();
         for key in services.iter().filter_map(|key| principal.filter(OperationId::Explain, &**key)) {
             if let Some((service, view)) = self.service(&key)? {
                 let is_held = |client: &ClientId| {
                     held.contains(&PublicationId { client: client.clone(), service: service.key.clone() })
                 };
                 all.extend(
-                    shown(&view, &origins, filter, &is_held, ahead)
+                    instance_states(&view, &origins, filter, &is_held, ahead)
                         .map(|(address, shown)| ((service.key.clone(), address), shown)),
                 );
             }
@@ -175,7 +189,9 @@ impl Ops {
     }
 }
 
-fn shown<'a>(
+/// The current state of each instance of one service that matches the filter's IP and port. Registration times are
+/// converted to wall time by subtracting `ahead`, the lead of the hybrid clock.
+fn instance_states<'a>(
     view: &'a ServiceView,
     origins: &'a [Origin],
     filter: &EventFilter,
@@ -206,7 +222,7 @@ fn shown<'a>(
                 .iter()
                 .find(|origin| client.origin() == Some(&origin.name))
                 .and_then(|origin| origin.stale_since),
-            reserve: view.reserve().filter(|_| instance.enabled && !view.serves(&instance)).map(Into::into),
+            reserve: view.standby_site().filter(|_| instance.enabled && !view.serves(&instance)).map(Into::into),
         };
         Some((address, shown))
     })

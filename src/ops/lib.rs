@@ -1,16 +1,26 @@
 //! What operators ask, independent of any protocol. Start at [`Ops`], which has a method for each operation.
 //!
+//! Follow one request: an operator wants to know which subscribers of `orders` have its newest list. The HTTP handler
+//! checks the operator's permission and calls [`Ops::push_status`] with the proof. A node knows only the clients that
+//! are connected to it, so the method reads the local subscribers and sends the same question to all other nodes that
+//! are not down. Each of them answers with `local_push_status`. The method merges the answers into a [`Gathered`],
+//! which also names the nodes that did not respond, so the operator can tell that a result is incomplete. The handler
+//! turns the result into JSON or HTML.
+//!
 //! - `drain.rs` takes an instance out of traffic, and waits until no client uses it.
 //! - `connections.rs` rebalances the connections of clients.
 //! - `doctor/` finds what is wrong with the cluster and its clients.
-//! - `explain/` tells what happened to instances, from the events in `recorder/`.
-//! - `losses/` finds services that lost instances, `dependencies.rs` who calls whom, and `trend/` has numbers over time.
-//! - `search/`, `name_patterns.rs`, `clients.rs` and `subscribers.rs` find services and their clients. `watch.rs` streams changes.
+//! - `explain.rs` tells what happened to instances, from the events in `recorder/`.
+//! - `losses/` finds services that lost instances, `dependencies.rs` who calls whom, and `trend/` has numbers over
+//!   time.
+//! - `search/`, `name_patterns.rs`, `clients.rs` and `subscribers.rs` find services and their clients. `watch.rs`
+//!   streams changes.
 //! - `configs/` has searches, history, imports and listeners of configs.
-//! - `origins.rs` starts, shows and ends migrations and links. `restore.rs` restores a namespace from a backup.
+//! - `origins/` starts, shows and ends migrations and links. `restore.rs` restores a namespace from a backup.
 //! - `reads.rs` reads the registry for all of them and for the HTTP handlers. Each read takes an authorization proof.
 //!
-//! One node answers for the whole cluster: `scatter_gather.rs` asks the other nodes, and `operator_service.rs` answers there.
+//! One node answers for the whole cluster: `scatter_gather.rs` asks the other nodes, and `operator_service.rs` answers
+//! there.
 
 mod audit;
 pub mod clients;
@@ -89,7 +99,7 @@ pub enum OpsError {
     /// What could not be read from the disk, and why.
     #[error("cannot read {0}: {1}")]
     Read(&'static str, std::io::Error),
-    /// Its thread panicked.
+    /// The blocking task that did the work panicked.
     #[error("the search failed; see the log of this node")]
     Search,
 }
@@ -114,7 +124,6 @@ impl Ops {
         authorizer: Arc<Authorizer>,
         recorder: Option<Arc<FlightRecorder>>,
     ) -> Arc<Self> {
-        let (search, load, scans, config_work) = Default::default();
         let bridges = Bridges::new(connections.clone(), group.clone());
         Arc::new(Self {
             bridges,
@@ -125,10 +134,10 @@ impl Ops {
             authorizer,
             refused_certificates: Mutex::default(),
             recorder,
-            search,
-            load,
-            scans,
-            config_work,
+            search: SearchCache::default(),
+            load: LoadSamples::default(),
+            scans: FairQueue::default(),
+            config_work: FairQueue::default(),
         })
     }
 

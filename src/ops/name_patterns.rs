@@ -1,7 +1,7 @@
 //! Finds services by patterns for group and name.
 //!
-//! A pattern matches if the text contains it. `*` matches anything. Nacos uses regular expressions instead, where a dot in a
-//! service name matches any character.
+//! A pattern matches if the text contains it. `*` matches anything. Nacos uses regular expressions instead, where a dot
+//! in a service name matches any character.
 
 use std::sync::Arc;
 
@@ -26,7 +26,7 @@ pub struct NamePatterns<'a> {
     pub name: &'a str,
 }
 
-/// Whether the text contains the parts of the pattern in their order.
+/// Whether `pattern` occurs anywhere in `text`, where `*` stands for any text. An empty pattern matches everything.
 pub fn matches(pattern: &str, text: &str) -> bool {
     let mut rest = text;
     pattern.split('*').all(|part| match rest.find(part) {

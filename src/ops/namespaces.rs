@@ -14,7 +14,8 @@ impl Ops {
         &self,
         principal: &Principal,
     ) -> Result<BTreeMap<CompactString, Option<Namespace>>, OpsError> {
-        let (rules, user) = (self.authorizer.rules(), principal.user().unwrap_or_default());
+        let rules = self.authorizer.rules();
+        let user = principal.user().unwrap_or_default();
         let granted = rules.permissions_of(&user).filter_map(|one| one.resource.namespace());
         let mut ids = self.unfiltered()?.namespaces();
         ids.extend(self.all_configs()?.namespaces().cloned().chain(granted.chain([DEFAULT_NAMESPACE]).map(Into::into)));

@@ -1,4 +1,5 @@
-//! The gRPC service on the cluster port that answers the requests of `scatter_gather.rs`, each with the data of this node.
+//! The gRPC service on the cluster port that answers the requests of `scatter_gather.rs`, each with the data of this
+//! node.
 
 use std::{fmt::Display, sync::Arc};
 
@@ -55,7 +56,7 @@ pub fn add_operator_service(routes: Routes, ops: Arc<Ops>) -> Routes {
 }
 
 impl OperatorService {
-    /// The service that another node asks about.
+    /// Decodes the service name in another node's request, and authorizes reading it with the rights of a node.
     fn service(&self, named: Option<&roster_wire::proto::peer::Service>) -> Result<Authorized<ServiceKey>, Status> {
         let service = decode_service(named).map_err(invalid_message)?;
         let service = self.0.authorizer.node().authorize(OperationId::GetService, service);
@@ -65,6 +66,7 @@ impl OperatorService {
 
 #[tonic::async_trait]
 impl Operator for OperatorService {
+    /// Lists this node's subscribers of the requested services, cut to what fits into one response.
     async fn subscribers(
         &self,
         request: Request<proto::SubscribersRequest>,
@@ -79,6 +81,8 @@ impl Operator for OperatorService {
         Ok(Response::new(proto::SubscribersAnswer { subscribers, cut }))
     }
 
+    /// Reports which clients of this node may still use a drained instance, after waiting up to a second for them.
+    /// Starts no drain.
     async fn drain(&self, request: Request<proto::DrainRequest>) -> Result<Response<proto::DrainAnswer>, Status> {
         let proto::DrainRequest { service, ip, port, cluster, at } = request.into_inner();
         let service = self.service(service.as_ref())?;
@@ -88,12 +92,13 @@ impl Operator for OperatorService {
         progress.map(Response::new).map_err(unavailable)
     }
 
+    /// Returns the matching events from this node's flight recorder. Fails if that is off.
     async fn explain(&self, request: Request<proto::ExplainRequest>) -> Result<Response<proto::ExplainAnswer>, Status> {
         let proto::ExplainRequest { service, ip, port, since, most } = request.into_inner();
         let service = service.map(|service| decode_service(Some(&service))).transpose().map_err(invalid_message)?;
         let port = port.map(u16::try_from).transpose().map_err(|_| invalid_message(MessageError::Range("a port")))?;
-        let most = usize::try_from(most).unwrap_or(usize::MAX).min(MAX_EVENTS);
-        let found = self.0.local_events(EventFilter { service, ip, port, since, most }).await;
+        let limit = usize::try_from(most).unwrap_or(usize::MAX).min(MAX_EVENTS);
+        let found = self.0.local_events(EventFilter { service, ip, port, since, limit }).await;
         let found = found.map_err(unavailable)?;
         Ok(Response::new(proto::ExplainAnswer {
             events: found.events.iter().map(encode).collect(),
@@ -103,11 +108,14 @@ impl Operator for OperatorService {
         }))
     }
 
+    /// Lists this node's subscribers of a service, and which of them lack its newest list.
     async fn readers(&self, request: Request<proto::ReadersRequest>) -> Result<Response<proto::ReadersAnswer>, Status> {
         let service = self.service(request.into_inner().service.as_ref())?;
         self.0.local_push_status(&service).map(Response::new).map_err(unavailable)
     }
 
+    /// Reports this node's connections and load. With `keep`, also asks the clients beyond that number to reconnect
+    /// elsewhere.
     async fn connections(
         &self,
         request: Request<proto::ConnectionsRequest>,
@@ -115,6 +123,8 @@ impl Operator for OperatorService {
         Ok(Response::new(self.0.local_connections(request.get_ref())))
     }
 
+    /// Finds this node's subscribing clients by address or application, as far as the request's user may read their
+    /// services.
     async fn clients(&self, request: Request<proto::ClientsRequest>) -> Result<Response<proto::ClientsAnswer>, Status> {
         let proto::ClientsRequest { text, ip, user } = request.into_inner();
         let visibility = user.map_or(Visibility::Everything, |user| Visibility::User(user.into()));
@@ -127,6 +137,7 @@ impl Operator for OperatorService {
         Ok(Response::new(proto::ClientsAnswer { clients: clients.collect() }))
     }
 
+    /// Counts the callers, and optionally the callees, of the requested services among this node's clients.
     async fn dependencies(
         &self,
         request: Request<proto::DependenciesRequest>,
@@ -134,19 +145,23 @@ impl Operator for OperatorService {
         self.0.local_dependencies(request.into_inner()).await.map(Response::new).map_err(unavailable)
     }
 
+    /// Returns this node's samples of instances, connections and push latency over time.
     async fn load(&self, request: Request<proto::LoadRequest>) -> Result<Response<proto::LoadAnswer>, Status> {
         Ok(Response::new(self.0.local_load(request.into_inner())))
     }
 
+    /// Lists this node's listeners of a config, or those at an address, cut to what fits into one response.
     async fn config_listeners(
         &self,
         request: Request<proto::ConfigListenersRequest>,
     ) -> Result<Response<proto::ConfigListenersAnswer>, Status> {
         let all = self.0.local_listeners(request.into_inner());
-        let (total, listeners) = (all.len(), fitting(all.into_iter(), prost::Message::encoded_len));
+        let total = all.len();
+        let listeners = fitting(all.into_iter(), prost::Message::encoded_len);
         Ok(Response::new(proto::ConfigListenersAnswer { cut: listeners.len() < total, listeners }))
     }
 
+    /// Returns the matching entries of this node's audit trail, as many as fit into one response.
     async fn audit(&self, request: Request<proto::AuditRequest>) -> Result<Response<proto::AuditAnswer>, Status> {
         let proto::AuditRequest { target, user, operation, within, limit } = request.into_inner();
         let filter = AuditFilter {
@@ -161,6 +176,7 @@ impl Operator for OperatorService {
         Ok(Response::new(proto::AuditAnswer { entries: fitting(entries, Bytes::len) }))
     }
 
+    /// Runs the diagnostics of `roster doctor` on this node, and also reports its setting `auth`.
     async fn examine(&self, request: Request<proto::ExamineRequest>) -> Result<Response<proto::ExamineAnswer>, Status> {
         let language = Language::accepted(&request.into_inner().language);
         let found = self.0.local_findings(language, true).await.map_err(unavailable)?;
@@ -171,10 +187,21 @@ impl Operator for OperatorService {
         }))
     }
 
-    async fn bridges(&self, _: Request<proto::BridgesRequest>) -> Result<Response<proto::BridgesAnswer>, Status> {
-        Ok(Response::new(proto::BridgesAnswer { reports: encode(&self.0.bridges.reports()) }))
+    /// Reports the state of this node's bridges to other registries, and with `callers` which of its clients depend on
+    /// them.
+    async fn bridges(&self, request: Request<proto::BridgesRequest>) -> Result<Response<proto::BridgesAnswer>, Status> {
+        let callers = if request.get_ref().callers {
+            self.0.local_origin_callers().map_err(|error| Status::unavailable(error.to_string()))?
+        } else {
+            Vec::new()
+        };
+        Ok(Response::new(proto::BridgesAnswer {
+            reports: encode(&self.0.bridges.reports()),
+            callers: encode(&callers),
+        }))
     }
 
+    /// Returns the hash of this node's instance lists, by which `roster doctor` detects divergence.
     async fn state(&self, _: Request<proto::StateRequest>) -> Result<Response<proto::StateAnswer>, Status> {
         let StateHash(hash) = self.0.state_hash();
         Ok(Response::new(proto::StateAnswer { hash }))

@@ -31,31 +31,35 @@ pub(super) fn tracked_views(runtime: &Runtime) -> &Views {
 }
 
 impl Ops {
+    /// The reader of the registry, without any permission check.
     fn unchecked(&self) -> &Reader {
         self.connections.runtime().reader()
     }
 
-    /// For reads that only one operation has. It must keep to what the proof is for.
+    /// The reader of the whole registry, for reads that have no method here. The caller must read only what the proof
+    /// covers.
     pub fn reader<T>(&self, _proof: &Authorized<T>) -> &Reader {
         self.unchecked()
     }
 
-    /// All services, for searches. They must leave out what their principal may not read.
+    /// The views of all services, without a permission check: the caller must leave out what its principal may not
+    /// read. Fails while this node does not have all data.
     pub(crate) fn unfiltered(&self) -> Result<&Views, NodeError> {
         self.unchecked().complete()
     }
 
-    /// The current switches.
+    /// The cluster-wide settings that operators change at run time, which Nacos calls switches.
     pub fn switches(&self) -> Arc<Switches> {
         self.unchecked().switches()
     }
 
-    /// The hash of all lists.
+    /// The hash of the instance lists of all services. Nodes that have converged have the same hash.
     pub(crate) fn state_hash(&self) -> StateHash {
         self.unchecked().views().state()
     }
 
-    /// A service, also if lists do not show it.
+    /// Looks up a service with its current view, even if lists of services do not show it. `None` if it does not exist,
+    /// and an error if this node's data is too incomplete to tell.
     pub fn service(
         &self,
         key: &Authorized<impl Borrow<ServiceKey>>,
@@ -63,7 +67,8 @@ impl Ops {
         self.unchecked().service((**key).borrow())
     }
 
-    /// The services, sorted by namespace, group and name.
+    /// The services of the authorized namespace, or of all, sorted by namespace, group and name. Includes those that
+    /// lists of services do not show. Fails while this node does not have all data.
     pub fn services<'a>(
         &'a self,
         all: &'a Authorized<AllServices>,
@@ -71,7 +76,8 @@ impl Ops {
         Ok(self.unchecked().complete()?.services(all.0.as_deref()))
     }
 
-    /// The list of a service. With a consumer, the selector of the service applies.
+    /// The encoded instance list of a service, filtered by `selection`, without subscribing. The service's selector
+    /// applies only if the `consumer` that asks is given.
     pub fn query(
         &self,
         service: &Authorized<ServiceKey>,
@@ -82,7 +88,7 @@ impl Ops {
         runtime.list(&self.unchecked().snapshot(runtime.clock().now(), service, consumer, selection)?, usize::MAX)
     }
 
-    /// The list of a service, and its changes over UDP.
+    /// Returns the instance list of a service, and subscribes the polling client to UDP pushes of its changes.
     pub fn poll(&self, poll: Authorized<Poll>) -> Result<EncodedList, NodeError> {
         let runtime = self.connections.runtime();
         let Reply::Snapshot(polled) = runtime.handle(Input::Poll(poll.into_inner()))? else {
@@ -91,7 +97,8 @@ impl Ops {
         runtime.list(&polled, usize::MAX)
     }
 
-    /// All configs. Callers must leave out what their principal may not read.
+    /// All configs. Callers must leave out what their principal may not read. Fails while this node may lack committed
+    /// data.
     pub(super) fn all_configs(&self) -> Result<Configs, NodeError> {
         self.unchecked().committed_configs()
     }

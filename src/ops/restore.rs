@@ -1,6 +1,7 @@
 //! Restores values of one namespace from a backup into the running cluster.
 //!
-//! Each value becomes an ordinary proposal, so it is validated and pushed, and a config keeps its history. Nothing is deleted.
+//! Each value becomes an ordinary proposal, so it is validated and pushed, and a config keeps its history. Nothing is
+//! deleted.
 
 use futures_util::{StreamExt, stream};
 use roster_cluster::raft::GroupError;
@@ -36,7 +37,8 @@ pub struct RestoredValue {
     pub error: Option<String>,
 }
 
-/// The stage in which a value is restored. Settings need their service, which an instance may create.
+/// The sort key for a restore: namespaces, services, instances, and then the rest. Settings of clusters and overrides
+/// need their service, which an instance may create.
 pub fn restore_stage(value: &CommittedValue) -> u8 {
     match value {
         CommittedValue::Namespace(_) => 0,
@@ -47,8 +49,9 @@ pub fn restore_stage(value: &CommittedValue) -> u8 {
 }
 
 impl Ops {
-    /// Compares values with the cluster, and with `apply` writes those that differ. Fails without a change if one of them is not of
-    /// `namespace`. The sender must be an admin.
+    /// Compares the values of a backup with the cluster, and with `apply` writes those that differ. Fails without a
+    /// change if one of them is not of `namespace`. A value that is rejected is reported in its result, and the others
+    /// go on. The caller must have checked that the sender is an admin.
     pub async fn restore_values(
         &self,
         sender: &BatchSender,
@@ -76,6 +79,8 @@ impl Ops {
         Ok(results)
     }
 
+    /// Compares one value of a backup with the cluster, and with `apply` proposes it if it differs. A rejected value is
+    /// reported in the result. Only a failure of the Raft group is an error.
     async fn restore_value(
         &self,
         sender: &BatchSender,
@@ -124,6 +129,7 @@ fn is_same(one: &CommittedValue, other: &CommittedValue) -> bool {
     }
 }
 
+/// Names a value in the report of a restore, such as `config DEFAULT_GROUP:orders.yaml`.
 fn name_of(value: &CommittedValue) -> String {
     match value {
         CommittedValue::Config(config) => {

@@ -1,8 +1,8 @@
 //! Scatter-gather: sends a request to all other nodes, so that one node can answer for the whole cluster.
 //!
 //! The node asks all other nodes at the same time over the cluster port, except those that are down. Each has
-//! [`FORWARD_DEADLINE`] to respond. If a node does not respond in time, its data is missing in the result, and the log says so.
-//! A node that is asked does not ask further nodes.
+//! [`FORWARD_DEADLINE`] to respond. If a node does not respond in time, its data is missing in the result, and the log
+//! says so. A node that is asked does not ask further nodes.
 
 use std::{any::Any, sync::Arc};
 
@@ -30,6 +30,7 @@ pub(super) type NodeResponses<T> = Vec<(CompactString, T)>;
 type ErasedCall = BoxFuture<'static, Result<Box<dyn Any + Send>, Status>>;
 
 impl Ops {
+    /// Takes a snapshot of the other members, to send them a request and to tell later who did not respond.
     pub(super) fn other_nodes(&self) -> OtherNodes {
         OtherNodes { peers: self.peers.clone(), cluster: self.cluster() }
     }
@@ -52,7 +53,8 @@ impl OtherNodes {
         self.alive().map(|peer| &peer.address).filter(|address| !responded(address)).cloned().collect()
     }
 
-    /// Merges the list of this node with the lists of the others.
+    /// Concatenates this node's entries and those of the others, each with the address of its node. Also names the
+    /// nodes that did not respond or are down.
     pub(super) fn merge<T>(&self, own: Vec<T>, responses: NodeResponses<Vec<T>>) -> Gathered<T> {
         let silent = self.silent(&|peer| responses.iter().any(|(node, _)| node == peer));
         let mut entries = Vec::new();
@@ -64,7 +66,8 @@ impl OtherNodes {
         Gathered { entries, silent, down: self.down() }
     }
 
-    /// Sends a request to all nodes that are not down. Responses that `decode` rejects are left out.
+    /// Sends a request to all other nodes that are not down, concurrently, and returns the decoded responses. Nodes
+    /// that fail or time out are left out, and so are responses for which `decode` returns `None`.
     pub(super) async fn gather<R: Clone + Sync, A: Send + 'static, F, T>(
         &self,
         request: R,
@@ -87,13 +90,14 @@ impl OtherNodes {
         responses
     }
 
+    /// Runs `call` against all nodes that are not down, concurrently. Failures and timeouts are logged and left out.
     async fn scatter(
         &self,
         call: &(dyn Fn(OperatorClient<Channel>) -> ErasedCall + Sync),
     ) -> NodeResponses<Box<dyn Any + Send>> {
         let mut calls = JoinSet::new();
         for peer in self.alive() {
-            let Ok(channel) = self.peers.channel(&peer.told) else { continue };
+            let Ok(channel) = self.peers.channel(&peer.listed_address) else { continue };
             let response = call(OperatorClient::new(channel).max_decoding_message_size(MESSAGE_BYTES));
             let address = peer.address.clone();
             calls.spawn(async move {

@@ -59,7 +59,8 @@ pub struct SubscriberSummary {
 
 impl SubscriberSummary {
     fn new(service: ServiceKey, subscription: &Subscription) -> Self {
-        let (client, attributes) = (&subscription.client.id, subscription.attributes());
+        let client = &subscription.client.id;
+        let attributes = subscription.attributes();
         let (ip, port) = client.host_port();
         Self {
             service,
@@ -96,6 +97,8 @@ impl SubscriberSummary {
     }
 }
 
+/// Describes a subscriber for the push status. `late` is how long it has lacked the newest list, or `None` if it has
+/// it.
 fn reader(subscription: &Subscription, late: Option<Millis>) -> ServiceReader {
     let attributes = subscription.attributes();
     ServiceReader {
@@ -108,7 +111,8 @@ fn reader(subscription: &Subscription, late: Option<Millis>) -> ServiceReader {
 }
 
 impl Ops {
-    /// The subscribers that are connected to this node.
+    /// The subscribers of the wanted services that are connected to this node. Fails unless the principal may list
+    /// those of the service or, with patterns, of its whole namespace.
     pub fn local_subscribers(
         &self,
         principal: &Principal,
@@ -124,7 +128,9 @@ impl Ops {
             let wanted = |view: &ServiceView| !view.subscribers.is_empty();
             let within = principal.authorize(OperationId::ListSubscribers, AllServices(Some(namespace.clone())))?;
             let search = NamePatterns { within, wanted, group, name };
-            self.matching_services(&search)?.for_each(|(service, view)| add(&service.key, &view));
+            for (service, view) in self.matching_services(&search)? {
+                add(&service.key, &view);
+            }
         } else if let Some((service, view)) =
             self.service(&principal.authorize(OperationId::ListSubscribers, &wanted.service)?)?
         {
@@ -133,11 +139,13 @@ impl Ops {
         Ok(all)
     }
 
-    /// The subscribers that are connected to the other nodes.
+    /// Asks the other nodes for their subscribers of the wanted services, without a permission check. Missing or
+    /// truncated responses are only logged.
     pub async fn remote_subscribers(&self, wanted: &SubscriberQuery) -> Vec<SubscriberSummary> {
         let request =
             proto::SubscribersRequest { service: Some(encode_service(&wanted.service)), patterns: wanted.patterns };
-        let (others, mut all) = (self.other_nodes(), Vec::new());
+        let others = self.other_nodes();
+        let mut all = Vec::new();
         let responses =
             others.gather(request, |mut node, request| async move { node.subscribers(request).await }, Some);
         for (member, response) in responses.await {
@@ -150,7 +158,8 @@ impl Ops {
         all
     }
 
-    /// The subscribers of a service on all nodes.
+    /// Reports which subscribers of a service, on all nodes, have acknowledged its newest list. Those that have waited
+    /// longest come first.
     pub async fn push_status(&self, service: &Authorized<ServiceKey>) -> Result<PushStatus, NodeError> {
         let others = self.other_nodes();
         let ReadersAnswer { readers, mut count, mut late } = self.local_push_status(service)?;
@@ -169,10 +178,12 @@ impl Ops {
         Ok(PushStatus { listed, count, late })
     }
 
-    /// The subscribers of a service that are connected to this node, those without the newest list first.
+    /// The subscribers of a service that are connected to this node, those without the newest list first. Names at most
+    /// [`MAX_LISTED`], but counts all.
     pub(super) fn local_push_status(&self, service: &Authorized<ServiceKey>) -> Result<ReadersAnswer, NodeError> {
         let Some((_, view)) = self.service(service)? else { return Ok(ReadersAnswer::default()) };
-        let (mut named, mut late) = (Vec::new(), 0);
+        let mut named = Vec::new();
+        let mut late = 0;
         self.each_unacked(service, HybridTime(view.revision.0.saturating_sub(1)), &mut |subscription, millis| {
             late += 1;
             if named.len() < MAX_LISTED {
@@ -190,7 +201,8 @@ impl Ops {
         Ok(ReadersAnswer { readers: named, count: view.subscribers.len() as u64, late })
     }
 
-    /// Visits the subscribers on this node that have acknowledged no list after `before`, each with how long it has waited.
+    /// Visits this node's subscribers of a service that have acknowledged no list newer than the revision `before`,
+    /// each with the milliseconds that it has waited.
     pub(super) fn each_unacked(
         &self,
         service: &Authorized<ServiceKey>,
@@ -198,12 +210,14 @@ impl Ops {
         visit: &mut dyn FnMut(&Subscription, Millis),
     ) -> Result<(), NodeError> {
         let runtime = self.connections.runtime();
-        let (now, mut after) = (runtime.clock().tick(), None);
+        let now = runtime.clock().tick();
+        let mut after = None;
         loop {
             let asked = Input::FindUnacked { service: ServiceKey::clone(service), before, after };
             let Reply::Unacked(some, next) = runtime.handle(asked)? else { unreachable!("the reply to `FindUnacked`") };
-            some.iter()
-                .for_each(|(subscription, since)| visit(subscription, since.map_or(0, |since| now.since(since))));
+            for (subscription, since) in &some {
+                visit(subscription, since.map_or(0, |since| now.since(since)));
+            }
             after = next;
             if after.is_none() {
                 return Ok(());

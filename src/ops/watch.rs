@@ -1,7 +1,8 @@
 //! Watches of services over HTTP and gRPC: first a snapshot of the selected services, then their changes.
 //!
-//! A watch is a cursor in the history of the registry (`engine/registry/watch.rs`). It reads the newest state when its client has taken the
-//! last event. So a slow client needs no more memory than a fast one. Each service is sent only to users that may read it.
+//! A watch is a cursor in the history of the registry (`engine/registry/watch.rs`). It reads the newest state when its
+//! client has taken the last event. So a slow client needs no more memory than a fast one. Each service is sent only to
+//! users that may read it.
 
 use std::{collections::VecDeque, str::FromStr, sync::Arc, time::Duration, vec};
 
@@ -36,7 +37,7 @@ const FORGOTTEN: &str = "this node does not remember the state with this revisio
 /// Why a watch cannot begin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum WatchError {
-    /// The node has no room for another one.
+    /// The caller has used up its quota of watches on this node.
     #[error("this caller has used up its share of the node's {} watches; use another node", limits::WATCHES)]
     TooMany,
     /// The node is about to stop.
@@ -47,9 +48,9 @@ pub enum WatchError {
 /// The state from which a watch starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WatchStart {
-    /// Nothing, so it gets everything first.
+    /// The client knows nothing, so it first gets a snapshot.
     Nothing,
-    /// All that exists now.
+    /// The client wants no snapshot, only the changes from now on.
     Everything,
     /// The state with this revision.
     State(StateHash),
@@ -136,13 +137,13 @@ pub struct Watch {
     watcher: Watcher,
     changes: connection::KeyWatch<Arc<ServiceKey>>,
     events: VecDeque<WatchEvent>,
-    telling: Option<ServiceInTransit>,
+    sending: Option<ServiceInTransit>,
     /// Why the watch would begin anew now.
     reason: &'static str,
     /// The state after these events.
     state: Option<StateHash>,
     /// The last revision that was sent. None if something else was sent since.
-    told: Option<StateHash>,
+    sent_state: Option<StateHash>,
     quiet_until: Instant,
     _open: StreamGuard,
 }
@@ -156,7 +157,8 @@ pub struct StreamGuard {
 }
 
 impl StreamGuard {
-    /// Counts the stream in the gauge with this name.
+    /// Counts a stream in the gauge `name`, holds its share of the quota, and has the engine report changed services,
+    /// all until the guard is dropped.
     pub fn new(name: &'static str, permit: Share, runtime: &Runtime) -> Self {
         let open = gauge!(name);
         open.increment(1.0);
@@ -170,8 +172,8 @@ impl Drop for StreamGuard {
     }
 }
 
-/// What the revisions of a user are masked with. With other permissions the user knows other services of the same state, so nobody
-/// may go on from there.
+/// The value with which revisions are masked for this principal: a fingerprint of its permissions, or 0. With other
+/// permissions the same state shows other services, so a revision must not be resumable after they change.
 fn mask(rules: &AccessRules, principal: &Principal) -> u64 {
     if let Visibility::User(user) = principal.visibility() { rules.fingerprint(&user) } else { 0 }
 }
@@ -182,7 +184,8 @@ impl Watches {
         Self { connections, group, authorizer, free: Quota::new(limits::WATCHES) }
     }
 
-    /// Begins a watch. Waits until this node has the lists of the cluster.
+    /// Begins a watch of the services in `scope`, from the state that the client knows. Waits until this node has
+    /// loaded all data. Fails if the caller has too many watches, or if the node stops meanwhile.
     pub async fn begin(&self, scope: WatchScope, known: WatchStart, principal: Principal) -> Result<Watch, WatchError> {
         let permit = self.free.take(principal.party(), 1).ok_or(WatchError::TooMany)?;
         let runtime = self.connections.runtime().clone();
@@ -195,7 +198,8 @@ impl Watches {
             Some(service) => changes.add(Arc::new(service)),
             None => changes.add_everything(),
         }
-        let (rules, views) = (self.authorizer.rules(), runtime.reader().views());
+        let rules = self.authorizer.rules();
+        let views = runtime.reader().views();
         let (watcher, reason) = match known {
             WatchStart::Nothing => (Watcher::new(scope), "the watch begins"),
             WatchStart::Everything => (Watcher::from_now(scope, views), TOO_SLOW),
@@ -212,10 +216,10 @@ impl Watches {
             watcher,
             changes,
             events: VecDeque::new(),
-            telling: None,
+            sending: None,
             reason,
             state: None,
-            told: None,
+            sent_state: None,
             quiet_until: Instant::now(),
             _open: open,
         })
@@ -223,7 +227,8 @@ impl Watches {
 }
 
 impl Watch {
-    /// Waits for the next update. None when the node stops or the login ends. Then the client should begin again.
+    /// Waits for the next message. `None` when the node stops or the caller's authentication is revoked. The client
+    /// should then begin a new watch.
     pub async fn next(&mut self) -> Option<WatchMessage> {
         let principal = self.principal.clone();
         tokio::select! {
@@ -233,6 +238,8 @@ impl Watch {
         }
     }
 
+    /// Waits for the next message: a change, the revision after a batch of changes, or a keep-alive. `None` when the
+    /// node stops.
     async fn next_update(&mut self) -> Option<WatchMessage> {
         let keep_alive = Instant::now() + KEEP_ALIVE;
         loop {
@@ -243,13 +250,17 @@ impl Watch {
             } else if self.runtime.cluster().phase == Phase::Leaving {
                 return None;
             } else if self.state.is_some() {
-                if self.told.is_none() {
+                if self.sent_state.is_none() {
                     return self.revision();
                 } else if !self.wait(keep_alive).await {
                     self.read();
                     if self.events.is_empty() {
                         // Other services may have changed, so the same services can have another revision.
-                        return if self.told == self.state { Some(WatchMessage::KeepAlive) } else { self.revision() };
+                        return if self.sent_state == self.state {
+                            Some(WatchMessage::KeepAlive)
+                        } else {
+                            self.revision()
+                        };
                     }
                     continue;
                 }
@@ -259,12 +270,13 @@ impl Watch {
         }
     }
 
+    /// Builds the message with the revision that the client has reached, and records it as sent.
     fn revision(&mut self) -> Option<WatchMessage> {
-        self.told = self.state.or(self.told);
-        self.told.map(|state| WatchMessage::Revision(state.masked(mask(&self.rules, &self.principal))))
+        self.sent_state = self.state.or(self.sent_state);
+        self.sent_state.map(|state| WatchMessage::Revision(state.masked(mask(&self.rules, &self.principal))))
     }
 
-    /// Waits until something changes that may be of interest. Returns false if nothing does.
+    /// Waits until a service in the scope of the watch changes. Returns false if none does before `until`.
     async fn wait(&self, until: Instant) -> bool {
         // A timeout alone never ends while services keep changing, even if the client is told of none.
         while Instant::now() < until
@@ -277,7 +289,8 @@ impl Watch {
         false
     }
 
-    /// Reads what is new.
+    /// Buffers the next batch of changes from the registry. Starts over with a snapshot if the user's permissions
+    /// changed.
     fn read(&mut self) {
         let rules = self.authorizer.rules();
         if matches!(self.principal.visibility(), Visibility::User(user) if !rules.has_same(&self.rules, &user)) {
@@ -290,23 +303,25 @@ impl Watch {
         if state.is_some() || events.is_empty() {
             self.quiet_until = Instant::now() + PAUSE;
         }
-        (self.events, self.state) = (events.into(), state);
+        self.events = events.into();
+        self.state = state;
     }
 
-    /// The next update of what was read.
+    /// Turns buffered events into the next message, skipping services that the user may not read. `None` if none is
+    /// left.
     fn next_buffered(&mut self) -> Option<WatchMessage> {
         loop {
-            if let Some(update) = self.telling.as_mut().and_then(ServiceInTransit::next) {
+            if let Some(update) = self.sending.as_mut().and_then(ServiceInTransit::next) {
                 return Some(WatchMessage::Service(update));
             }
             let event = self.events.pop_front()?;
             let (service, view, replace, settings, rest) = match event {
                 WatchEvent::Reset => {
-                    self.told = None;
+                    self.sent_state = None;
                     return Some(WatchMessage::Reset(std::mem::replace(&mut self.reason, TOO_SLOW)));
                 }
                 WatchEvent::Gone(service) if self.principal.may_read(&service) => {
-                    self.told = None;
+                    self.sent_state = None;
                     return Some(WatchMessage::Gone(service));
                 }
                 WatchEvent::Gone(_) => continue,
@@ -319,8 +334,8 @@ impl Watch {
                 }
             };
             if self.principal.may_read(&service.key) {
-                self.told = None;
-                self.telling = Some(ServiceInTransit { service, view, replace, settings, rest: rest.into_iter() });
+                self.sent_state = None;
+                self.sending = Some(ServiceInTransit { service, view, replace, settings, rest: rest.into_iter() });
             }
         }
     }
@@ -330,15 +345,18 @@ impl ServiceInTransit {
     /// The next part of the service. None if all of it was sent.
     fn next(&mut self) -> Option<ServiceUpdate> {
         let some: Vec<Address> = self.rest.by_ref().take(limits::WATCHED_INSTANCES).collect();
-        let (replace, settings) = (std::mem::take(&mut self.replace), std::mem::take(&mut self.settings));
+        let replace = std::mem::take(&mut self.replace);
+        let settings = std::mem::take(&mut self.settings);
         if some.is_empty() && !replace && !settings {
             return None;
         }
-        let (mut instances, mut removed) = (Vec::new(), Vec::new());
+        let mut instances = Vec::new();
+        let mut removed = Vec::new();
         for address in some {
             match self.view.instance(&address) {
                 Some((client, instance)) => {
-                    let (ephemeral, status) = (!client.is_persistent(), self.view.status_at(&address).cloned());
+                    let ephemeral = !client.is_persistent();
+                    let status = self.view.status_at(&address).cloned();
                     instances.push(WatchedInstance { instance, ephemeral, status });
                 }
                 None => removed.push(address),

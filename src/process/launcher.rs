@@ -1,4 +1,5 @@
-//! Starts nodes as child processes. `roster dev`, `roster chaos`, the benchmarks and the tests all start their nodes here.
+//! Starts nodes as child processes. `roster dev`, `roster chaos`, the benchmarks and the tests all start their nodes
+//! here.
 
 use std::{
     fs::File,
@@ -12,22 +13,24 @@ use crate::ChildProcess;
 
 /// The command line of one node.
 ///
-/// The node never outlives the process that starts it, even after `kill -9`: the node stops when its standard input closes.
+/// The node never outlives the process that starts it, even after `kill -9`: the node stops when its standard input
+/// closes.
 pub struct NodeLauncher {
     /// The command so far. Callers add their own settings and environment variables.
     pub command: Command,
 }
 
 impl NodeLauncher {
-    /// Prepares a single node. `program` runs a `roster` binary and has no arguments yet. With port 0 the node chooses a free port.
+    /// Prepares a single node. `program` runs a `roster` binary and has no arguments yet. With port 0 the node chooses
+    /// a free port.
     pub fn new(mut program: Command, main_port: u16, data: &Path) -> Self {
         program.args(["server", "--exit-with-parent", "--port", &main_port.to_string(), "--data"]).arg(data);
         program.stdin(Stdio::piped()).stdout(Stdio::null());
         Self { command: program }
     }
 
-    /// Makes the node a member of a cluster on the loopback interface. `peers` has the main addresses of all members, separated by
-    /// commas, and `advertise` is this node's entry in that list.
+    /// Makes the node a member of a cluster on the loopback interface. `peers` has the main addresses of all members,
+    /// separated by commas, and `advertise` is this node's entry in that list.
     pub fn member_of(mut self, peers: &str, advertise: &str) -> Self {
         self.command.args(["--host", "127.0.0.1", "--peers", peers, "--advertise", advertise]);
         self

@@ -4,8 +4,9 @@ use std::env;
 
 use roster_model::FIRST_ADMIN;
 
-/// The user and the password with which commands log in, from `ROSTER_LOGIN`. Without it, this is the first admin, if the
-/// environment has its password. So commands in the container of a node need no login of their own.
+/// The user and the password with which commands log in: from `ROSTER_LOGIN` (`user:password`), or else the first admin
+/// with `ROSTER_ADMIN_PASSWORD`, so that commands in a node's container need no login of their own. `None` if neither
+/// is set.
 pub fn login_of_commands() -> Option<(String, String)> {
     if let Ok(login) = env::var("ROSTER_LOGIN") {
         let (user, password) = login.split_once(':').unwrap_or((&login, ""));

@@ -1,5 +1,5 @@
-//! Finds free ports for nodes that this process starts. Another program may take a port before the node does; then the node
-//! fails to start.
+//! Finds free ports for nodes that this process starts. Another program may take a port before the node does; then the
+//! node fails to start.
 
 use std::{iter, net::Ipv4Addr, ops::Range};
 
@@ -8,12 +8,12 @@ use parking_lot::Mutex;
 use roster_model::{GRPC_OFFSET, PEER_OFFSET};
 use tokio::net::TcpSocket;
 
-/// Main ports are below the range that the system uses for outgoing connections. Otherwise the port of a stopped node might be
-/// taken.
+/// Main ports are below the range that the system uses for outgoing connections. Otherwise the port of a stopped node
+/// might be taken.
 const PORTS: Range<u16> = 10_000..28_000;
 
-/// Finds main ports. The ports above them for gRPC and for other nodes are free too. Two calls in one process return ranges that do
-/// not overlap. Fails if there are too few.
+/// Finds main ports. The ports above them for gRPC and for other nodes are free too. Two calls in one process return
+/// ranges that do not overlap. Fails if there are too few.
 pub fn free_ports(count: usize) -> Result<Vec<u16>> {
     static NEXT: Mutex<u16> = Mutex::new(0);
     let mut next = NEXT.lock();

@@ -8,7 +8,8 @@ use anyhow::{Context, Result};
 
 /// `USER_HZ`: on Linux it is always 100 for programs.
 const TICK: Duration = Duration::from_millis(10);
-/// The CPU time in ticks may be wrong by one tick for each of its two values, and by what the scheduler has not counted yet.
+/// The CPU time in ticks may be wrong by one tick for each of its two values, and by what the scheduler has not counted
+/// yet.
 const TICK_ERROR: Duration = Duration::from_millis(50);
 
 /// The values of a process at one moment.
@@ -23,7 +24,7 @@ pub struct ProcessStats {
 }
 
 impl ProcessStats {
-    /// Reads the values of a process.
+    /// Reads the current CPU time and memory of a process from `/proc`.
     pub fn take(pid: u32) -> Result<Self> {
         let read = |name: &str| {
             let path = format!("/proc/{pid}/{name}");
@@ -32,12 +33,13 @@ impl ProcessStats {
         let ticks = cpu_ticks(&read("stat")?).with_context(|| format!("/proc/{pid}/stat has no CPU times"))?;
         let status = read("status")?;
         let memory = |name| memory_bytes(&status, name).with_context(|| format!("/proc/{pid}/status has no {name}"));
-        let (resident_bytes, peak_resident_bytes) = (memory("VmRSS:")?, memory("VmHWM:")?);
+        let resident_bytes = memory("VmRSS:")?;
+        let peak_resident_bytes = memory("VmHWM:")?;
         let ticks = TICK * u32::try_from(ticks).unwrap_or(u32::MAX);
         Ok(Self { ticks, threads: threads(pid), resident_bytes, peak_resident_bytes })
     }
 
-    /// The sum over several processes. None if there are none.
+    /// Reads the CPU time and memory of several processes, and adds them up. `None` if `pids` is empty.
     pub fn of(pids: &[u32]) -> Result<Option<Self>> {
         let each = pids.iter().map(|pid| Self::take(*pid)).collect::<Result<Vec<_>>>()?;
         Ok(each.into_iter().reduce(|mut sum, one| {
@@ -50,8 +52,8 @@ impl ProcessStats {
         }))
     }
 
-    /// CPU time between `earlier` and this reading. The sum over the threads is exact, but misses threads that ended. The ticks
-    /// miss nothing, but are coarse. So the ticks are used only if they are clearly higher.
+    /// CPU time between `earlier` and this reading. The sum over the threads is exact, but misses threads that ended.
+    /// The ticks miss nothing, but are coarse. So the ticks are used only if they are clearly higher.
     pub fn cpu_since(&self, earlier: &Self) -> Duration {
         let fine = self
             .threads
@@ -71,7 +73,8 @@ pub fn written_bytes(pid: u32) -> Result<u64> {
     bytes.with_context(|| format!("{path} has no write_bytes"))
 }
 
-/// CPU time by thread. Threads that end meanwhile are left out. Empty if the kernel has no schedstat; then the ticks are used.
+/// CPU time by thread. Threads that end meanwhile are left out. Empty if the kernel has no schedstat; then the ticks
+/// are used.
 fn threads(pid: u32) -> BTreeMap<u32, u64> {
     let Ok(entries) = fs::read_dir(format!("/proc/{pid}/task")) else { return BTreeMap::new() };
     entries
@@ -84,8 +87,8 @@ fn threads(pid: u32) -> BTreeMap<u32, u64> {
         .collect()
 }
 
-/// Returns utime + stime of a line of `/proc/PID/stat`. The command name may contain spaces and brackets, so fields count from
-/// its end.
+/// Returns utime + stime of a line of `/proc/PID/stat`. The command name may contain spaces and brackets, so fields
+/// count from its end.
 fn cpu_ticks(stat: &str) -> Option<u64> {
     let (_, fields) = stat.rsplit_once(')')?;
     let mut fields = fields.split_ascii_whitespace().skip(11);
@@ -94,10 +97,12 @@ fn cpu_ticks(stat: &str) -> Option<u64> {
     Some(user + system)
 }
 
+/// Parses the CPU time of a thread, in nanoseconds, from its file `schedstat`.
 fn running_nanos(schedstat: &str) -> Option<u64> {
     schedstat.split_ascii_whitespace().next()?.parse().ok()
 }
 
+/// Parses the line `name`, such as `VmRSS:`, of `/proc/PID/status`, and converts it to bytes.
 fn memory_bytes(status: &str, name: &str) -> Option<u64> {
     let line = status.lines().find_map(|line| line.strip_prefix(name))?;
     let kibibytes: u64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;
@@ -135,7 +140,8 @@ impl ResourceMeter {
         Ok(Self { pids: pids.to_vec(), start, own_start, began: std::time::Instant::now() })
     }
 
-    /// Ends the phase. If the process is gone, its values are missing; the failed calls show that it ended.
+    /// The resources used since the meter was started. If a measured process has ended, the CPU time and the final
+    /// memory are `None`.
     pub fn read(&self) -> ResourceUsage {
         let elapsed = self.began.elapsed();
         let own = ProcessStats::take(std::process::id()).ok();

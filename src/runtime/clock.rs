@@ -5,7 +5,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use roster_model::{Now, Tick};
 use tokio::time::Instant;
 
-/// Reads the monotonic time and the time of day, and sleeps until a tick. When a test pauses Tokio's time, the ticks pause too.
+/// Reads the monotonic time and the time of day, and sleeps until a tick. When a test pauses Tokio's time, the ticks
+/// pause too.
 pub struct Clock {
     start: Instant,
     wall: Box<dyn Fn() -> SystemTime + Send + Sync>,

@@ -1,8 +1,8 @@
 //! The clock file. It stores an upper limit for the timestamps of this run, so that timestamps are not repeated after a
 //! restart.
 //!
-//! It has one line: `roster-clock 1 <milliseconds> <crc32 of the text before>`. It is written under another name and then
-//! renamed, so a crash leaves the old or the new file.
+//! It has one line: `roster-clock 1 <milliseconds> <crc32 of the text before>`. It is written under another name and
+//! then renamed, so a crash leaves the old or the new file.
 
 use std::{
     io::{self, Write},
@@ -35,7 +35,7 @@ pub enum CeilingError {
     },
 }
 
-/// The ceiling that an earlier run stored in this directory, or 0.
+/// Reads the upper limit for timestamps that an earlier run stored in `dir`. Returns 0 if there is no clock file.
 pub(super) fn load(dir: &Path) -> Result<Millis, CeilingError> {
     let path = dir.join(NAME);
     match durable::read(&path) {
@@ -45,13 +45,14 @@ pub(super) fn load(dir: &Path) -> Result<Millis, CeilingError> {
     }
 }
 
-/// Stores a ceiling. It is on disk when this returns.
+/// Writes a new upper limit for timestamps to the clock file. It is on disk when this returns.
 pub(super) fn store(dir: &Path, ceiling: Millis) -> Result<(), CeilingError> {
     let line = durable::seal(&format!("roster-clock 1 {ceiling}"));
     durable::replace(dir, NAME, |file| file.write_all(line.as_bytes()))
         .map_err(|cause| CeilingError::Io { path: dir.join(NAME), cause })
 }
 
+/// Reads the ceiling from the line of a clock file. Returns `None` if the line is damaged.
 fn parse(line: &[u8]) -> Option<Millis> {
     durable::unseal(line)?.strip_prefix("roster-clock 1 ")?.parse().ok()
 }

@@ -1,28 +1,43 @@
 //! Applies the changes of the Raft group to the node.
 
+use std::sync::Arc;
+
 use roster_engine::node::Input;
 use roster_model::{CommittedChange, CommittedKey, SteadyTime, limits};
 
 use crate::Runtime;
 
 impl Runtime {
-    /// Applies these changes in their order. A snapshot can contain very many, so they are applied in parts, and the lock is
-    /// released in between. All changes of one service are in the same part, so no list is shown half changed.
+    /// Applies these changes in their order. A snapshot can contain very many, so they are applied in parts, and the
+    /// lock is released in between. All changes of one service are in the same part, so no list is shown half changed.
     pub fn committed(&self, changes: Vec<CommittedChange>) {
         for part in parts(changes) {
-            let told = self.handle(Input::Committed(part));
-            debug_assert!(told.is_ok(), "the node never refuses `Input::Committed`");
+            let reply = self.handle(Input::Committed(part));
+            debug_assert!(reply.is_ok(), "the node never refuses `Input::Committed`");
         }
     }
 
-    /// Waits for overrides that have ended here but are still in the Raft group. Returns `most` of them, with their times.
-    pub async fn ended_overrides(&self, most: usize) -> Vec<(CommittedKey, SteadyTime)> {
+    /// Like [`Runtime::committed`], for a thread that must not block.
+    pub async fn committed_without_blocking(self: &Arc<Self>, changes: Vec<CommittedChange>) {
+        for part in parts(changes) {
+            let reply = self.handle_without_blocking(Input::Committed(part)).await;
+            debug_assert!(reply.is_ok(), "the node never refuses `Input::Committed`");
+        }
+    }
+
+    /// Waits until operators' overrides have ended on this node but are still in the Raft state, so that the caller can
+    /// propose their removal. Returns up to `limit` keys, each with the time at which the override was set.
+    pub async fn ended_overrides(self: &Arc<Self>, limit: usize) -> Vec<(CommittedKey, SteadyTime)> {
         self.override_ended.notified().await;
-        let locked = self.locked.hold(&self.clock);
-        locked.node.ended_overrides().iter().take(most).map(|(key, at)| (key.clone(), *at)).collect()
+        self.when_unlocked(move |_, locked| {
+            locked.node.ended_overrides().iter().take(limit).map(|(key, at)| (key.clone(), *at)).collect()
+        })
+        .await
     }
 }
 
+/// Splits changes into batches that each take the node's lock only briefly. The changes of one service stay in one
+/// batch, even if that exceeds the usual size.
 fn parts(mut changes: Vec<CommittedChange>) -> Vec<Vec<CommittedChange>> {
     if changes.len() <= limits::COMMITTED_AT_ONCE {
         return vec![changes];

@@ -18,11 +18,11 @@ use crate::{
 };
 
 /// The permissions of the group and of others.
-const SHARED: u32 = 0o077;
+const GROUP_AND_OTHERS: u32 = 0o077;
 /// Marks a directory of all users, such as `/tmp`.
 const STICKY: u32 = 0o1000;
 /// What a node has in its directory, without extensions. Other files may belong to somebody else.
-const OWN: [&str; 8] = ["admin-password", "audit", "clock", "events", "lock", "node-id", "publications", "raft"];
+const OWN_FILES: [&str; 8] = ["admin-password", "audit", "clock", "events", "lock", "node-id", "publications", "raft"];
 
 /// Why a data directory cannot be used.
 #[derive(Debug, Error)]
@@ -52,14 +52,15 @@ pub struct DataDir {
 }
 
 impl DataDir {
-    /// Creates the directory if necessary, and locks it. Only this account can read it, because it has the key for tokens.
+    /// Creates the directory if necessary, and locks it. Only this account can read it, because it has the key for
+    /// tokens.
     ///
     /// Sets the umask of the process: the database creates its files by itself.
     pub fn open(path: &Path) -> Result<Self, DataDirError> {
         let unwritable = |cause| DataDirError::Unwritable { path: path.to_owned(), cause };
         umask(Mode::RWXG | Mode::RWXO);
         fs::create_dir_all(path).map_err(unwritable)?;
-        protect(path, &|entry| OWN.iter().any(|name| entry.file_prefix() == Some(name.as_ref())));
+        protect(path, &|entry| OWN_FILES.iter().any(|name| entry.file_prefix() == Some(name.as_ref())));
         let lock = File::create(path.join("lock")).map_err(unwritable)?;
         match lock.try_lock() {
             Ok(()) => Ok(Self { path: path.to_owned(), entries: PublicationsFile::new(path), _lock: lock }),
@@ -78,8 +79,8 @@ impl DataDir {
         self.path.join("events")
     }
 
-    /// Removes the id of the node and its ephemeral instances, so that it starts as a new node. The other members ignore a node whose
-    /// directory is older than a start that they have seen.
+    /// Removes the id of the node and its ephemeral instances, so that it starts as a new node. The other members
+    /// ignore a node whose directory is older than a start that they have seen.
     pub fn forget_node(&self) -> io::Result<()> {
         durable::remove(&self.entries.path)?;
         durable::remove(&self.path.join(node_id::NAME))
@@ -87,15 +88,17 @@ impl DataDir {
 
     /// The id of the node. It is created at the first start and never changes.
     pub fn node_id(&self) -> Result<NodeId, NodeIdFileError> {
-        node_id::load_or_draw(&self.path)
+        node_id::load_or_create_id(&self.path)
     }
 }
 
-/// Closes a file or a directory to other accounts, and the entries that are wanted. Follows no links below it.
+/// Removes the permissions of other accounts from `path`, from its entries that `is_wanted` selects, and from
+/// everything below those. Skips symbolic links, and leaves the mode of shared directories such as `/tmp` (sticky bit).
+/// Failures are only logged.
 fn protect(path: &Path, is_wanted: &dyn Fn(&Path) -> bool) {
     let closed = fs::metadata(path).and_then(|metadata| match metadata.permissions().mode() {
-        mode if mode & SHARED == 0 || mode & STICKY != 0 => Ok(()),
-        mode => fs::set_permissions(path, fs::Permissions::from_mode(mode & !SHARED)),
+        mode if mode & GROUP_AND_OTHERS == 0 || mode & STICKY != 0 => Ok(()),
+        mode => fs::set_permissions(path, fs::Permissions::from_mode(mode & !GROUP_AND_OTHERS)),
     });
     // No reason not to start: the root of a volume often belongs to another account.
     if let Err(error) = closed {

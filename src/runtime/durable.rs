@@ -16,7 +16,8 @@ pub fn beside(path: &Path) -> PathBuf {
     beside.into()
 }
 
-/// Renames a complete directory. This survives a power cut if the content was synced before.
+/// Renames a file or a directory, and syncs the parent of `to`. The result survives a power cut if the content was
+/// synced before.
 pub fn move_to(from: &Path, to: &Path) -> io::Result<()> {
     fs::rename(from, to)?;
     sync_parent(to)
@@ -56,7 +57,7 @@ pub fn read(path: &Path) -> io::Result<Option<Vec<u8>>> {
     }
 }
 
-/// The text with its CRC-32, as a line.
+/// Appends a CRC-32 and a newline to a text, so that [`unseal`] can detect damage.
 pub fn seal(head: &str) -> String {
     format!("{head} {:08x}\n", crc32fast::hash(head.as_bytes()))
 }

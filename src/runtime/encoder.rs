@@ -1,5 +1,5 @@
-//! Runs the [`EncodeTask`]s of the node: those of small services at once, the others one after the other on a blocking thread.
-//! Queries that must encode a large service do not keep a worker either.
+//! Runs the [`EncodeTask`]s of the node: those of small services at once, the others one after the other on a blocking
+//! thread. Queries that must encode a large service do not keep a worker either.
 
 use std::{collections::VecDeque, sync::Arc};
 
@@ -17,18 +17,19 @@ use tokio::{
 use crate::Runtime;
 
 /// A service with no more instances is encoded in less than a millisecond.
-const SMALL: usize = 256;
+const SMALL_SERVICE_INSTANCES: usize = 256;
 
 impl Runtime {
-    /// Encodes a list, for a reader that takes `most` bytes. If that takes long, another thread runs the other tasks meanwhile.
-    pub fn list(&self, snapshot: &ListSnapshot, most: usize) -> Result<EncodedList, NodeError> {
-        let list = || self.reader().list(self.clock().tick(), snapshot, most);
+    /// Encodes the instance list for a query whose client accepts up to `max_bytes`. While a large list is encoded, the
+    /// other tasks of this worker move to another thread.
+    pub fn list(&self, snapshot: &ListSnapshot, max_bytes: usize) -> Result<EncodedList, NodeError> {
+        let list = || self.reader().list(self.clock().tick(), snapshot, max_bytes);
         let has_workers = || Handle::current().runtime_flavor() == RuntimeFlavor::MultiThread;
-        if snapshot.must_encode(SMALL) && has_workers() { block_in_place(list) } else { list() }
+        if snapshot.must_encode(SMALL_SERVICE_INSTANCES) && has_workers() { block_in_place(list) } else { list() }
     }
 }
 
-/// The tasks that are not answered yet. The node limits their number.
+/// The encode tasks whose results the engine has not received yet. The engine limits their number.
 pub(super) struct Encoder {
     reader: Arc<Reader>,
     waiting: VecDeque<(Tick, EncodeTask)>,
@@ -41,8 +42,9 @@ impl Encoder {
         Self { reader, waiting: VecDeque::new(), running: None, results: Vec::new() }
     }
 
+    /// Encodes a small list at once, and queues a large list for the blocking thread.
     pub(super) fn add(&mut self, now: Tick, task: EncodeTask) {
-        if task.instances() <= SMALL {
+        if task.instances() <= SMALL_SERVICE_INSTANCES {
             self.results.push(self.reader.encode(now, task));
         } else {
             self.waiting.push_back((now, task));
@@ -50,6 +52,7 @@ impl Encoder {
         }
     }
 
+    /// Starts the oldest waiting task on a blocking thread, unless a task runs already.
     fn start_next(&mut self) {
         if self.running.is_none()
             && let Some((now, task)) = self.waiting.pop_front()
@@ -59,9 +62,11 @@ impl Encoder {
         }
     }
 
-    /// Completes when there are results. May be cancelled.
+    /// Waits until [`Self::results`] has something, for ever if no task is pending. When a large task ends, starts the
+    /// next; if it has panicked, aborts the process. Cancel safe.
     pub(super) async fn finished(&mut self) {
-        // Also when small tasks have results all the time.
+        // Collect a finished large task even if small results are ready. A steady flow of them would starve it
+        // otherwise.
         if !self.results.is_empty() && !self.running.as_ref().is_some_and(JoinHandle::is_finished) {
             return;
         }
@@ -79,7 +84,7 @@ impl Encoder {
         self.start_next();
     }
 
-    /// The inputs for the node.
+    /// Takes the finished encodings, as inputs for the engine.
     pub(super) fn results(&mut self) -> impl Iterator<Item = Input> {
         self.results.drain(..)
     }

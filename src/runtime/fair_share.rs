@@ -1,4 +1,5 @@
-//! Fair shares for users and addresses: [`Quota`] divides an amount such as memory, and [`FairQueue`] serves them in turn.
+//! Fair shares for users and addresses: [`Quota`] divides an amount such as memory, and [`FairQueue`] serves them in
+//! turn.
 
 use std::{collections::HashMap, hash::Hash, sync::Arc};
 
@@ -19,8 +20,8 @@ pub enum Party {
     User(CompactString),
 }
 
-/// An amount that parties share. Each may hold three quarters of what the others leave, so there is room for the next one
-/// (dynamic thresholds, Choudhury and Hahne 1998).
+/// An amount that parties share. Each may hold three quarters of what the others leave, so there is room for the next
+/// one (dynamic thresholds, Choudhury and Hahne 1998).
 #[derive(Debug)]
 pub struct Quota {
     capacity: usize,
@@ -47,13 +48,14 @@ impl Quota {
         Arc::new(Self { capacity, usage: Mutex::default() })
     }
 
-    /// The most that a party may hold while the others hold this much.
+    /// The maximum that one party may hold while all other parties together hold `others`: three quarters of the rest.
     pub(super) fn limit(&self, others: usize) -> usize {
         let left = self.capacity - others;
         left - left / 4
     }
 
-    /// Takes an amount. `None` if the party would hold too much.
+    /// Reserves `amount` for a party until the result is dropped. Returns `None` if that would exceed the party's
+    /// limit.
     pub fn take(self: &Arc<Self>, party: Party, amount: usize) -> Option<Share> {
         let mut share = Share { quota: self.clone(), party, amount: 0 };
         share.resize(amount).then_some(share)
@@ -65,11 +67,13 @@ impl Share {
     pub(super) fn resize(&mut self, amount: usize) -> bool {
         let mut usage = self.quota.usage.lock();
         let before = usage.by_party.get(&self.party).copied().unwrap_or_default();
-        let (others, after) = (usage.total - before, (before - self.amount).saturating_add(amount));
+        let others = usage.total - before;
+        let after = (before - self.amount).saturating_add(amount);
         if after > before && after > self.quota.limit(others) {
             return false;
         }
-        (usage.total, self.amount) = (others + after, amount);
+        usage.total = others + after;
+        self.amount = amount;
         match after {
             0 => usage.by_party.remove(&self.party),
             _ => usage.by_party.insert(self.party.clone(), after),
@@ -104,7 +108,7 @@ impl<K> Default for KeyedLock<K> {
 }
 
 impl<K: Clone + Eq + Hash> KeyedLock<K> {
-    /// Waits until those who came before with this key are done.
+    /// Takes the lock of `key`, after all earlier callers with the same key have released it.
     pub async fn lock(&self, key: K) -> KeyGuard<'_, K> {
         let lock = {
             let mut all = self.0.lock();
@@ -139,7 +143,8 @@ pub struct FairQueue {
 pub type Turn = OwnedMutexGuard<()>;
 
 impl FairQueue {
-    /// Waits for a turn.
+    /// Waits for the exclusive turn. Only one request of each party is in the shared queue, so a party with many
+    /// requests cannot starve the others.
     pub async fn turn(&self, party: Party) -> Turn {
         let _first_of_its_party = self.parties.lock(party).await;
         self.turn.clone().lock_owned().await

@@ -1,12 +1,13 @@
 //! The journal: persists ephemeral instances, so that lists are not empty after all nodes restarted.
 //!
-//! The file also has new publications of other nodes' clients. Otherwise a publication that just changed its owner could be in
-//! no file.
+//! The file also has new publications of other nodes' clients. Otherwise a publication that just changed its owner
+//! could be in no file.
 //!
-//! The file is a journal. Every few seconds the changes are appended, so the cost depends on the changes and not on the size of
-//! the registry. A record has a length and a CRC-32 (4 bytes each, big endian), and numbered publications as `roster_wire::peer`
-//! encodes them. A later publication replaces an earlier one with the same number. When more than half of the file is outdated,
-//! a new file replaces it. This also happens after a failed write, because the file may then be incomplete.
+//! The file is a journal. Every few seconds the changes are appended, so the cost depends on the changes and not on the
+//! size of the registry. A record has a length and a CRC-32 (4 bytes each, big endian), and numbered publications as
+//! `roster_wire::peer` encodes them. A later publication replaces an earlier one with the same number. When more than
+//! half of the file is outdated, a new file replaces it. This also happens after a failed write, because the file may
+//! then be incomplete.
 
 use std::{
     collections::BTreeMap,
@@ -32,13 +33,13 @@ use crate::{DataDir, Runtime, durable, propagate_panic};
 
 /// Interval for writing changes.
 const PERIOD: Duration = Duration::from_millis(roster_model::limits::JOURNAL_PERIOD_MILLIS);
-/// After a failed write, the next try comes after this many times the duration of the write. It writes a whole new file, which
-/// may take long.
-const RETRY: u32 = 10;
+/// After a failed write, the next try comes after this many times the duration of the write. It writes a whole new
+/// file, which may take long.
+const RETRY_FACTOR: u32 = 10;
 /// Fewer outdated bytes than this do not cause a new file.
-const SMALL: u64 = 64 * 1024;
+const TOLERATED_OUTDATED_BYTES: u64 = 64 * 1024;
 /// Length of the header of a record, in bytes.
-const HEAD: usize = 8;
+const HEADER_BYTES: usize = 8;
 
 /// Why the file cannot be read or written. The node can run without it.
 #[derive(Debug, Error)]
@@ -104,7 +105,8 @@ impl PublicationsFile {
             Err(cause) if cause.kind() == ErrorKind::NotFound => return Ok(Default::default()),
             Err(cause) => return Err(PublicationsFileError::Io { path: path(), cause }),
         };
-        let (mut last, mut states) = (JournalTime::default(), BTreeMap::new());
+        let mut last = JournalTime::default();
+        let mut states = BTreeMap::new();
         loop {
             let record = match read_record(&mut file) {
                 Ok(Some(record)) => record,
@@ -131,12 +133,13 @@ impl PublicationsFile {
         Ok((last, states.into_values().collect()))
     }
 
-    /// Appends the changes that `read` returns. They are on disk when this returns. `read` gets `true` if it must return all
-    /// publications. If it returns `None` at once, the file stays as it is.
+    /// Writes the batches that `read` returns, until one says that no more follow, and syncs the file. Usually they are
+    /// appended. At first, after a failure, or if most of the file is outdated, the file is rewritten instead, and the
+    /// first call of `read` gets `true` to ask for all publications. If that call returns `None`, nothing is written.
     fn store(&self, mut read: impl FnMut(bool) -> Option<JournalBatch>) -> Result<(), PublicationsFileError> {
         // After a failure the journal stays `None`.
         let mut open = self.journal.lock();
-        let current = open.take().filter(|journal| journal.bytes <= 2 * journal.live + SMALL);
+        let current = open.take().filter(|journal| journal.bytes <= 2 * journal.live + TOLERATED_OUTDATED_BYTES);
         let Some(first) = read(current.is_none()) else { return Ok(()) };
         let batches = iter::successors(Some(first), |batch| batch.more.then(|| read(false))?);
         let stored = match current {
@@ -147,6 +150,8 @@ impl PublicationsFile {
         Ok(())
     }
 
+    /// Writes a complete journal under a temporary name, and then replaces the old file with it. Returns the new file,
+    /// open for appending.
     fn store_anew(&self, batches: impl Iterator<Item = JournalBatch>) -> io::Result<JournalFile> {
         let beside = durable::beside(&self.path);
         let mut journal = JournalFile { file: File::create(&beside)?, bytes: 0, live: 0, lengths: Vec::new() };
@@ -160,15 +165,18 @@ impl PublicationsFile {
 }
 
 impl JournalFile {
+    /// Appends one record for each batch, and syncs the file.
     fn write(&mut self, mut batches: impl Iterator<Item = JournalBatch>) -> io::Result<()> {
         batches.try_for_each(|batch| self.append(&batch))?;
         self.file.sync_data()
     }
 
-    fn append(&mut self, some: &JournalBatch) -> io::Result<()> {
-        let mut record = vec![0; HEAD];
-        begin_states(some.at, &mut record);
-        for (number, state) in &some.entries {
+    /// Writes a batch as one record with its length and checksum, without a sync. Also updates the count of live bytes,
+    /// which decides when the file is rewritten.
+    fn append(&mut self, batch: &JournalBatch) -> io::Result<()> {
+        let mut record = vec![0; HEADER_BYTES];
+        begin_states(batch.at, &mut record);
+        for (number, state) in &batch.entries {
             let number = *number as usize;
             if self.lengths.len() <= number {
                 self.lengths.resize(number + 1, 0);
@@ -184,22 +192,24 @@ impl JournalFile {
             }
             self.live = self.live - u64::from(before) + u64::from(self.lengths[number]);
         }
-        let length = (record.len() - HEAD) as u32;
+        let length = (record.len() - HEADER_BYTES) as u32;
         record[..4].copy_from_slice(&length.to_be_bytes());
-        let crc = crc32fast::hash(&record[HEAD..]);
-        record[4..HEAD].copy_from_slice(&crc.to_be_bytes());
+        let crc = crc32fast::hash(&record[HEADER_BYTES..]);
+        record[4..HEADER_BYTES].copy_from_slice(&crc.to_be_bytes());
         self.bytes += record.len() as u64;
         self.file.write_all(&record)
     }
 }
 
-/// Reads the next record, `None` at the end. The error is `UnexpectedEof` if the last record is incomplete, and `InvalidData`
-/// if another record is damaged.
+/// Reads the next record, `None` at the end. The error is `UnexpectedEof` if the last record is incomplete, and
+/// `InvalidData` if another record is damaged.
 fn read_record(file: &mut impl BufRead) -> io::Result<Option<Vec<u8>>> {
     if file.fill_buf()?.is_empty() {
         return Ok(None);
     }
-    let (mut length, mut crc, mut record) = ([0; 4], [0; 4], Vec::new());
+    let mut length = [0; 4];
+    let mut crc = [0; 4];
+    let mut record = Vec::new();
     file.read_exact(&mut length)?;
     file.read_exact(&mut crc)?;
     let length = u32::from_be_bytes(length);
@@ -220,31 +230,34 @@ impl DataDir {
 }
 
 impl Runtime {
-    /// Stores the publications when the node has loaded, and then writes the changes every few seconds. Call it after the
-    /// publications of the last run were restored, because it overwrites them. Never completes.
+    /// Stores the publications when the node has loaded, and then writes the changes every few seconds. Call it after
+    /// the publications of the last run were restored, because it overwrites them. Never completes.
     pub async fn write_journal(self: Arc<Self>, data: Arc<DataDir>) {
         // A loading node has nothing to store. `self` holds the sender, so this cannot fail.
         let _ = self.cluster_changes().wait_for(|cluster| cluster.phase != Phase::Loading).await;
         loop {
-            let (began, mut pause) = (Instant::now(), PERIOD);
+            let began = Instant::now();
+            let mut pause = PERIOD;
             // Also without changes: the time of the last record tells the next run for how long the node was down.
             match self.store_publications_now(&data).await {
                 Ok(()) => {}
                 Err(PublicationsFileError::Task(ended)) => propagate_panic(Err(ended)),
                 Err(error) => {
                     tracing::warn!(%error, "cannot store publications; they would be lost if all nodes restarted");
-                    pause = PERIOD.max(began.elapsed() * RETRY);
+                    pause = PERIOD.max(began.elapsed() * RETRY_FACTOR);
                 }
             }
             tokio::time::sleep(pause).await;
         }
     }
 
-    /// Writes all changes of the publications. They are on disk when this completes.
+    /// Writes the pending changes of ephemeral instances to the journal now. They are on disk when this completes.
+    /// Writes nothing while the node is still loading.
     pub async fn store_publications_now(self: &Arc<Self>, data: &Arc<DataDir>) -> Result<(), PublicationsFileError> {
-        let (runtime, data) = (self.clone(), data.clone());
+        let runtime = self.clone();
+        let data = data.clone();
         let read = move |all| match runtime.handle(Input::ReadJournal { all }) {
-            Ok(Reply::JournalBatch(some)) => Some(some),
+            Ok(Reply::JournalBatch(batch)) => Some(batch),
             _ => None,
         };
         tokio::task::spawn_blocking(move || data.entries.store(read)).await?
@@ -352,7 +365,8 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let file = PublicationsFile::new(dir.path());
         let (anew, at) = (Cell::new(0), Cell::new(0));
-        let attributes = Attributes { app: "a".repeat(SMALL as usize / 8).into(), ..Attributes::default() };
+        let attributes =
+            Attributes { app: "a".repeat(TOLERATED_OUTDATED_BYTES as usize / 8).into(), ..Attributes::default() };
         let long = PublicationState { attributes, ..state(1) };
         let read = |all| {
             anew.set(anew.get() + u32::from(all));
@@ -366,7 +380,7 @@ mod tests {
             longest = longest.max(bytes(&file).len() as u64);
             loads(at.get());
         }
-        assert!((SMALL..2 * SMALL).contains(&longest), "{longest}");
+        assert!((TOLERATED_OUTDATED_BYTES..2 * TOLERATED_OUTDATED_BYTES).contains(&longest), "{longest}");
 
         let (stored, in_the_way) = (at.get(), durable::beside(&file.path));
         file.journal.lock().as_mut().expect("open").file = File::open(&file.path).expect("opens to read only");

@@ -1,14 +1,23 @@
 //! Runs the engine in a process: its lock, clock, files and sockets. Start at [`Runtime`].
 //!
-//! - `node_lock.rs`: the node handles one input at a time. Work under the lock is bounded and never waits. A panic under the
-//!   lock ends the process, because a broken node would give wrong answers.
+//! Follow one registration. The client's socket has an entry in the connection table, and if the node is saturated,
+//! admission control makes the connection wait for its turn. The API decodes the request into an input for
+//! [`Runtime::handle`], which takes the node's lock, passes the input and the current time to the engine, and returns
+//! the engine's reply. Now a push is due, so `handle` wakes the dispatcher, [`Runtime::dispatch`]. The dispatcher polls
+//! the engine, has the new instance list encoded outside the lock, and hands each push to the server, which queues it
+//! on the subscriber's connection. A few seconds later the journal writes the new instance to disk.
+//!
+//! - `node_lock.rs`: the node handles one input at a time. Work under the lock is bounded and never waits. A panic
+//!   under the lock ends the process, because a broken node would give wrong answers.
 //! - `encoder.rs` encodes the lists for pushes, outside that lock.
 //! - `connection/`: the connection table, outbound streams, and `idle_ejector.rs`, which expels idle connections.
 //! - `data_dir.rs`, `journal.rs`, `clock_ceiling.rs`, `node_id.rs`: what a node persists outside of Raft.
+//! - `admission/` divides the CPU time of a saturated node among its callers.
 //! - `probe/` runs TCP, HTTP and MySQL health checks.
 //! - `source_limit.rs` limits each source address, and `fair_share.rs` divides resources among users.
 //! - `metrics/` exports to Prometheus.
 
+pub mod admission;
 mod clock;
 mod clock_ceiling;
 mod committed;
@@ -42,7 +51,7 @@ pub use data_dir::{DataDir, DataDirError};
 pub use fair_share::{FairQueue, KeyedLock, Party, Quota, Share, Turn};
 pub use log::{Log, LogError};
 pub use memory::release_memory;
-pub use node_id::{NodeIdFileError, draw_bits};
+pub use node_id::{NodeIdFileError, random_bits};
 use parking_lot::Mutex;
 use roster_engine::{
     membership::Cluster,
@@ -54,41 +63,50 @@ pub use source_limit::{FairLimit, LogLimit, Source};
 pub use task::propagate_panic;
 use tokio::sync::{Notify, watch};
 
-use crate::{encoder::Encoder, node_lock::NodeLock};
+use crate::{
+    admission::Admission,
+    encoder::Encoder,
+    node_lock::{NodeGuard, NodeLock},
+};
 
 /// The node of this process, for use from all threads.
 pub struct Runtime {
     clock: Clock,
-    /// The highest ceiling so far, see [`Runtime::persist_clock_ceiling`].
+    /// The highest clock ceiling so far: the upper limit for timestamps. See [`Runtime::persist_clock_ceiling`].
     ceiling: AtomicU64,
     /// The time of a faster clock in the cluster that this node shall follow.
-    asked: AtomicU64,
-    /// Notified when `asked` was raised.
-    ask: Notify,
+    requested_ceiling: AtomicU64,
+    /// Notified when `requested_ceiling` was raised.
+    ceiling_requested: Notify,
     locked: NodeLock,
+    admission: Arc<Admission>,
+    /// The tick at which the dispatcher last polled the engine.
+    polled: AtomicU64,
     reader: Arc<Reader>,
     /// The statistics after the last input.
     stats: Mutex<Stats>,
     /// The members as this node sees them.
     cluster: watch::Sender<Arc<Cluster>>,
+    /// Wakes the dispatcher when an input has made something due earlier than the dispatcher planned to poll.
     wake: Notify,
     /// Notified while [`Runtime::ended_overrides`] has something to return.
     override_ended: Notify,
-    /// Notified when something happens that [`Runtime::take_trace`] returns.
+    /// Notified when the engine has new entries for [`Runtime::take_trace`].
     happened: Notify,
-    /// Whether it was notified since the last call of [`Runtime::take_trace`].
+    /// Whether `happened` was notified since the last call of [`Runtime::take_trace`], so that a burst of entries
+    /// notifies only once.
     is_trace_announced: AtomicBool,
 }
 
 impl Runtime {
-    /// Starts the runtime of a new node. New timestamps are above those of the last run, and the next ceiling is on disk when
-    /// this returns.
+    /// Starts the runtime of a new node. New timestamps are above those of the last run, and the next ceiling is on
+    /// disk when this returns.
     pub fn start(settings: NodeSettings, membership: Membership, data: &DataDir) -> Result<Arc<Self>, CeilingError> {
-        Self::start_by(Clock::new(), settings, membership, data)
+        Self::start_with_clock(Clock::new(), settings, membership, data)
     }
 
     /// Like [`Runtime::start`], with another clock.
-    pub fn start_by(
+    pub fn start_with_clock(
         clock: Clock,
         settings: NodeSettings,
         membership: Membership,
@@ -101,10 +119,12 @@ impl Runtime {
             stats: Mutex::new(node.stats()),
             cluster: watch::Sender::new(node.cluster().clone()),
             locked: NodeLock::new(node),
+            admission: Arc::default(),
+            polled: AtomicU64::new(0),
             clock,
             ceiling: AtomicU64::new(stored),
-            asked: AtomicU64::new(0),
-            ask: Notify::new(),
+            requested_ceiling: AtomicU64::new(0),
+            ceiling_requested: Notify::new(),
             wake: Notify::new(),
             override_ended: Notify::new(),
             happened: Notify::new(),
@@ -119,38 +139,74 @@ impl Runtime {
         &self.clock
     }
 
-    /// Gives the node one input and returns its reply. Other outputs are passed on by [`Runtime::dispatch`].
+    /// Passes one input to the engine and returns its reply. Blocks the thread until it has the node's lock. Pushes and
+    /// other outputs are sent later, by [`Runtime::dispatch`].
     pub fn handle(&self, input: Input) -> Result<Reply, NodeError> {
-        let (reply, wake) = {
-            let mut locked = self.locked.hold(&self.clock);
-            let reply = locked.node.handle(self.clock.now(), input);
-            self.publish(&locked.node);
-            let deadline = locked.node.next_deadline();
-            let earlier = deadline.is_some_and(|at| locked.armed.is_none_or(|armed| at < armed));
-            if earlier {
-                locked.armed = deadline;
-            }
-            (reply, earlier)
-        };
+        self.handle_locked(self.locked.lock(&self.clock), input)
+    }
+
+    /// Like [`Runtime::handle`], for a thread that must not block, such as that of Raft.
+    pub async fn handle_without_blocking(self: &Arc<Self>, input: Input) -> Result<Reply, NodeError> {
+        self.when_unlocked(|runtime, locked| runtime.handle_locked(locked, input)).await
+    }
+
+    /// Runs `work` at once if the node's lock is free. Otherwise another thread waits for the lock and runs it.
+    async fn when_unlocked<T: Send + 'static>(
+        self: &Arc<Self>,
+        work: impl FnOnce(&Self, NodeGuard<'_>) -> T + Send + 'static,
+    ) -> T {
+        if let Some(locked) = self.locked.try_lock(&self.clock) {
+            return work(self, locked);
+        }
+        let runtime = self.clone();
+        match tokio::task::spawn_blocking(move || work(&runtime, runtime.locked.lock(&runtime.clock))).await {
+            Ok(result) => result,
+            // A panic under the lock ends the process. So the async runtime is shutting down, and drops this task too.
+            Err(_) => std::future::pending().await,
+        }
+    }
+
+    /// Passes an input to the engine and releases the lock. Wakes the dispatcher if the engine now has work that is due
+    /// before the dispatcher would wake by itself.
+    fn handle_locked(&self, mut locked: NodeGuard<'_>, input: Input) -> Result<Reply, NodeError> {
+        let reply = locked.node.handle(self.clock.now(), input);
+        self.publish(&locked.node);
+        let deadline = locked.node.next_deadline();
+        let wake = deadline.is_some_and(|at| locked.next_poll.is_none_or(|next_poll| at < next_poll));
+        if wake {
+            locked.next_poll = deadline;
+        }
+        drop(locked);
         if wake {
             self.wake.notify_one();
         }
         reply
     }
 
-    /// The current hybrid time.
+    /// The admission control of this node.
+    pub fn admission(&self) -> &Arc<Admission> {
+        &self.admission
+    }
+
+    /// Whether the dispatcher has polled the engine recently, for liveness checks. The dispatcher is exempt from
+    /// admission control, so an overloaded node counts as live, and a node that hangs does not.
+    pub fn is_live(&self) -> bool {
+        self.clock.tick().since(Tick(self.polled.load(Ordering::Relaxed))) < 3 * IDLE_POLL_MILLIS
+    }
+
+    /// The current time of the hybrid clock, in milliseconds since 1970. Unlike the wall clock, it never goes back.
     pub fn time(&self) -> Millis {
-        self.locked.hold(&self.clock).node.time(self.clock.now())
+        self.locked.lock(&self.clock).node.time(self.clock.now())
     }
 
-    /// The steady time at a tick.
+    /// Converts a tick of this process to steady time: monotonic time with a start that all nodes share.
     pub fn steady_time(&self, at: Tick) -> SteadyTime {
-        self.locked.hold(&self.clock).node.steady_time(at)
+        self.locked.lock(&self.clock).node.steady_time(at)
     }
 
-    /// The other members, with what this node lacks of them and they of it.
+    /// The other members, each with the state of the replication in both directions. Takes the node's lock.
     pub fn members(&self) -> Vec<MemberDetail> {
-        self.locked.hold(&self.clock).node.member_details(self.clock.tick())
+        self.locked.lock(&self.clock).node.member_details(self.clock.tick())
     }
 
     /// For reads that do not need the node's lock.
@@ -168,7 +224,8 @@ impl Runtime {
         self.cluster.subscribe()
     }
 
-    /// Updates the copies that can be read without the lock.
+    /// Refreshes the statistics and the member list that are read without the lock, and wakes the tasks that wait for
+    /// ended overrides or for trace entries.
     fn publish(&self, node: &Node) {
         *self.stats.lock() = node.stats();
         if !Arc::ptr_eq(&self.cluster.borrow(), node.cluster()) {
@@ -182,14 +239,15 @@ impl Runtime {
         }
     }
 
-    /// Waits until something happened since the last call of [`Runtime::take_trace`].
+    /// Waits until the engine has traced new events since the last call of [`Runtime::take_trace`].
     pub async fn happened(&self) {
         self.happened.notified().await;
     }
 
-    /// Puts what happened since the last call into `entries`, which must be empty. Returns how many entries were lost since then.
+    /// Moves the events that the engine has traced since the last call into `entries`, which must be empty. Returns how
+    /// many events were lost in that time.
     pub fn take_trace(&self, entries: &mut Vec<TraceEntry>) -> u64 {
-        let mut locked = self.locked.hold(&self.clock);
+        let mut locked = self.locked.lock(&self.clock);
         self.is_trace_announced.store(false, Ordering::Relaxed);
         locked.node.take_trace(entries)
     }
@@ -200,13 +258,17 @@ impl Runtime {
         Stats { longest_hold, ..*self.stats.lock() }
     }
 
-    /// Calls `deliver` for each output of the node but [`Output::Encode`], until `shutdown` completes.
+    /// The dispatcher: polls the engine whenever something is due, and calls `deliver` for each output, until
+    /// `shutdown` completes. It runs the tasks of [`Output::Encode`] itself.
     pub async fn dispatch(&self, mut deliver: impl FnMut(Output), shutdown: impl Future<Output = ()>) {
         tokio::pin!(shutdown);
-        let (mut outputs, mut encoder) = (Vec::new(), Encoder::new(self.reader.clone()));
+        let mut outputs = Vec::new();
+        let mut encoder = Encoder::new(self.reader.clone());
         loop {
             let deadline = self.poll(encoder.results(), &mut outputs);
-            let busy = !outputs.is_empty() || deadline.is_some_and(|deadline| deadline <= self.clock.tick());
+            let now = self.clock.tick();
+            self.polled.store(now.0, Ordering::Relaxed);
+            let busy = !outputs.is_empty() || deadline.is_some_and(|deadline| deadline <= now);
             for output in outputs.drain(..) {
                 match output {
                     Output::Encode(task) => encoder.add(self.clock.tick(), task),
@@ -222,45 +284,50 @@ impl Runtime {
                 () = &mut shutdown => return,
                 () = encoder.finished() => {}
                 () = self.wake.notified() => {}
-                () = self.clock.sleep_until(deadline) => {}
+                () = self.clock.sleep_until(deadline.into_iter().chain([now + IDLE_POLL_MILLIS]).min()) => {}
             }
         }
     }
 
+    /// Gives the engine the lists that were `encoded`, and collects its due `outputs`. Returns when to poll next, or
+    /// `None` if nothing is scheduled.
     fn poll(&self, encoded: impl Iterator<Item = Input>, outputs: &mut Vec<Output>) -> Option<Tick> {
-        let mut locked = self.locked.hold(&self.clock);
+        let mut locked = self.locked.lock(&self.clock);
         for input in encoded {
             let reply = locked.node.handle(self.clock.now(), input);
             debug_assert!(reply.is_ok(), "the node never refuses `Input::Encoded`");
         }
         locked.node.poll(self.clock.now(), outputs);
         self.publish(&locked.node);
-        locked.armed = locked.node.next_deadline();
-        let armed = locked.armed;
-        // A waiting request gets the lock now. Otherwise this task could take it again many times before the request gets it.
+        locked.next_poll = locked.node.next_deadline();
+        let next_poll = locked.next_poll;
+        // A waiting request gets the lock now. Otherwise this task could take it again many times before the request
+        // gets it.
         locked.unlock_fair();
-        armed
+        next_poll
     }
 
-    /// Raises the ceiling soon, so that the clock of this node can follow a faster one.
+    /// Asks [`Runtime::persist_clock_ceiling`] to raise the limit for timestamps above `ceiling` now, so that this node
+    /// can follow the faster clock of another node.
     pub fn ask_ceiling(&self, ceiling: Millis) {
-        self.asked.fetch_max(ceiling, Ordering::Relaxed);
-        self.ask.notify_one();
+        self.requested_ceiling.fetch_max(ceiling, Ordering::Relaxed);
+        self.ceiling_requested.notify_one();
     }
 
     /// Keeps the stored ceiling ahead of the clock, and frees encoded lists that were not read lately. Never completes.
     ///
     /// No timestamp is above the stored ceiling, so timestamps can start above it after a restart. If the disk fails,
-    /// timestamps go on without a stored ceiling. They could only be repeated after a restart with a clock that was set back.
-    /// Timestamps that stand still would be worse, because clients ignore lists with old timestamps.
+    /// timestamps go on without a stored ceiling. They could only be repeated after a restart with a clock that was set
+    /// back. Timestamps that stand still would be worse, because clients ignore lists with old timestamps.
     pub async fn persist_clock_ceiling(self: Arc<Self>, data: Arc<DataDir>) {
         loop {
             tokio::select! {
                 () = tokio::time::sleep(CEILING_PERIOD) => {}
-                () = self.ask.notified() => {}
+                () = self.ceiling_requested.notified() => {}
             }
             self.reader.views().forget_unread(self.clock.tick());
-            let (runtime, data) = (self.clone(), data.clone());
+            let runtime = self.clone();
+            let data = data.clone();
             let raised = tokio::task::spawn_blocking(move || runtime.raise_ceiling(&data)).await;
             match raised {
                 Ok(Ok(())) => {}
@@ -272,9 +339,10 @@ impl Runtime {
         }
     }
 
-    /// Stores a ceiling that is above all timestamps until the next call. The ceiling is never lowered.
+    /// Raises the upper limit for timestamps to some time ahead of the clock, or of a requested ceiling, and writes it
+    /// to the clock file. Never lowers it. The engine gets the new limit even if the write fails. Blocks on the disk.
     fn raise_ceiling(&self, data: &DataDir) -> Result<(), CeilingError> {
-        let ahead = self.time().max(self.asked.load(Ordering::Relaxed)) + limits::CEILING_AHEAD_MILLIS;
+        let ahead = self.time().max(self.requested_ceiling.load(Ordering::Relaxed)) + limits::CEILING_AHEAD_MILLIS;
         let ceiling = ahead.max(self.ceiling.fetch_max(ahead, Ordering::Relaxed));
         let stored = clock_ceiling::store(&data.path, ceiling);
         // Used even if it could not be stored, see `persist_clock_ceiling`.
@@ -283,6 +351,9 @@ impl Runtime {
         stored
     }
 }
+
+/// The dispatcher polls even an idle engine this often, to show that it is live.
+const IDLE_POLL_MILLIS: Millis = 5_000;
 
 /// How often the ceiling is raised. The rest of [`limits::CEILING_AHEAD_MILLIS`] is the time that a slow disk may need.
 const CEILING_PERIOD: Duration = Duration::from_secs(5);
@@ -301,8 +372,8 @@ mod tests {
         clock_ceiling::load(&data.path).expect("readable")
     }
 
-    /// Once, clients dropped all lists after two restarts in a row: the ceiling was ahead by as long as the node had been up,
-    /// and the next run started by storing a lower one.
+    /// Once, clients dropped all lists after two restarts in a row: the ceiling was ahead by as long as the node had
+    /// been up, and the next run started by storing a lower one.
     #[tokio::test]
     async fn the_ceiling_stays_near_the_clock_and_never_falls_over_restarts() {
         let directory = tempfile::tempdir().expect("a directory");
@@ -323,15 +394,37 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_thread_that_must_not_block_goes_on_while_the_lock_is_held() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let runtime = start(&DataDir::open(directory.path()).expect("usable"));
+        let mut handled = Box::pin(runtime.handle_without_blocking(Input::QueueDelay(0)));
+        {
+            let _hold = runtime.locked.lock(&runtime.clock);
+            assert!(futures_util::FutureExt::now_or_never(&mut handled).is_none());
+        }
+        assert!(handled.await.is_ok());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_idle_engine_is_live_and_one_that_does_not_run_is_not() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let runtime = start(&DataDir::open(directory.path()).expect("usable"));
+        runtime.dispatch(drop, tokio::time::sleep(Duration::from_secs(60))).await;
+        assert!(runtime.is_live());
+        tokio::time::advance(Duration::from_secs(16)).await;
+        assert!(!runtime.is_live());
+    }
+
+    #[tokio::test]
     async fn a_hold_for_reading_is_measured_too() {
         let directory = tempfile::tempdir().expect("a directory");
         let data = DataDir::open(directory.path()).expect("usable");
         let runtime = start(&data);
         let longest = runtime.stats().longest_hold;
-        let hold = runtime.locked.hold(&runtime.clock);
+        let lock = runtime.locked.lock(&runtime.clock);
         let end = runtime.clock.elapsed() + Duration::from_micros(longest + 1);
         while runtime.clock.elapsed() < end {}
-        drop(hold);
+        drop(lock);
         assert!(runtime.stats().longest_hold > longest);
     }
 }

@@ -26,7 +26,7 @@ const LOGGERS: [(&str, &str); 10] = [
 ];
 
 /// Crates that log many details that are only useful for their authors.
-const CHATTERERS: [&str; 3] = ["kube", "openraft", "sled"];
+const NOISY_CRATES: [&str; 3] = ["kube", "openraft", "sled"];
 
 /// Why the log cannot be started.
 #[derive(Debug, thiserror::Error)]
@@ -74,7 +74,8 @@ impl Log {
     }
 }
 
-/// The filter from the settings, with the levels that were set later.
+/// Builds the log filter from the setting `log`, overridden by the `levels` that operators have set since the start.
+/// Silences the [`NOISY_CRATES`] unless the setting names them.
 fn parse(filter: &str, levels: &BTreeMap<&'static str, LevelFilter>) -> Result<Targets, LogError> {
     // An empty part would enable everything.
     let given: Vec<&str> = filter.split(',').map(str::trim).filter(|directive| !directive.is_empty()).collect();
@@ -82,10 +83,10 @@ fn parse(filter: &str, levels: &BTreeMap<&'static str, LevelFilter>) -> Result<T
     // `roster::api` also names the crate `roster_api`, so a filter need not know how the code is divided into crates.
     let crates = parsed.iter().map(|(target, level)| (target.replacen("roster::", "roster_", 1), level));
     let parsed = parsed.clone().with_targets(crates);
-    // The important messages of these crates reach the operator as errors of Roster. A filter that names the crate shows all
-    // messages.
-    let quiet = CHATTERERS.iter().filter(|chatterer| !filter.contains(**chatterer));
-    let parsed = parsed.with_targets(quiet.map(|chatterer| (*chatterer, LevelFilter::OFF)));
+    // The important messages of these crates reach the operator as errors of Roster. A filter that names the crate
+    // shows all messages.
+    let quiet = NOISY_CRATES.iter().filter(|noisy| !filter.contains(**noisy));
+    let parsed = parsed.with_targets(quiet.map(|noisy| (*noisy, LevelFilter::OFF)));
     Ok(parsed.with_targets(levels.iter().map(|(part, level)| (*part, *level))))
 }
 

@@ -12,7 +12,8 @@ thread_local! {
     static LAST: Cell<Option<Instant>> = const { Cell::new(None) };
 }
 
-/// Returns the free memory of this thread, unless it did so lately. For threads that are about to wait.
+/// Makes the allocator give this thread's free memory back to the operating system, at most once in 5 s per thread.
+/// Call it before a thread parks; otherwise an idle node would keep its peak memory.
 pub fn release_memory() {
     let now = Instant::now();
     if LAST.get().is_none_or(|last| now - last >= PERIOD) {

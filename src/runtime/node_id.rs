@@ -1,6 +1,7 @@
 //! The file with the id of the node.
 //!
-//! It has one line: `roster-node-id 1 <32 hexadecimal digits> <crc32 of the text before>`. It is written at the first start.
+//! It has one line: `roster-node-id 1 <32 hexadecimal digits> <crc32 of the text before>`. It is written at the first
+//! start.
 
 use std::{
     io::{self, Write},
@@ -40,28 +41,30 @@ pub enum NodeIdFileError {
 }
 
 /// Reads the id of the node. Creates it if there is none.
-pub(super) fn load_or_draw(dir: &Path) -> Result<NodeId, NodeIdFileError> {
+pub(super) fn load_or_create_id(dir: &Path) -> Result<NodeId, NodeIdFileError> {
     let path = dir.join(NAME);
     let failed = |cause| NodeIdFileError::Io { path: path.clone(), cause };
     if let Some(line) = durable::read(&path).map_err(failed)? {
         return parse(&line).ok_or(NodeIdFileError::Damaged { path });
     }
-    let id = NodeId(draw_bits()?);
+    let id = NodeId(random_bits()?);
     durable::replace(dir, NAME, |file| file.write_all(render(id).as_bytes())).map_err(failed)?;
     Ok(id)
 }
 
 /// 128 random bits.
-pub fn draw_bits() -> Result<u128, getrandom::Error> {
+pub fn random_bits() -> Result<u128, getrandom::Error> {
     let mut bits = [0; size_of::<u128>()];
     getrandom::fill(&mut bits)?;
     Ok(u128::from_be_bytes(bits))
 }
 
+/// Formats the line of the node id file, with its checksum.
 fn render(id: NodeId) -> String {
     durable::seal(&format!("roster-node-id 1 {id}"))
 }
 
+/// Reads the id from the line of a node id file. Returns `None` if the line is damaged.
 fn parse(line: &[u8]) -> Option<NodeId> {
     durable::unseal(line)?.strip_prefix("roster-node-id 1 ")?.parse().ok()
 }
@@ -75,9 +78,9 @@ mod tests {
     #[test]
     fn the_id_of_a_node_does_not_change() {
         let dirs = [tempfile::tempdir().expect("a directory"), tempfile::tempdir().expect("a directory")];
-        let ids = dirs.each_ref().map(|dir| load_or_draw(dir.path()).expect("drawn"));
+        let ids = dirs.each_ref().map(|dir| load_or_create_id(dir.path()).expect("drawn"));
         assert_ne!(ids[0], ids[1]);
-        assert_eq!(load_or_draw(dirs[0].path()).expect("loads"), ids[0]);
+        assert_eq!(load_or_create_id(dirs[0].path()).expect("loads"), ids[0]);
     }
 
     #[test]
@@ -86,7 +89,7 @@ mod tests {
         let whole = render(NodeId(0x17));
         for text in ["", "roster-node-id 1 17 00000000\n", &whole.replace("0017", "0018"), &whole[..20]] {
             fs::write(dir.path().join(NAME), text).expect("writes");
-            let error = load_or_draw(dir.path()).expect_err("damaged");
+            let error = load_or_create_id(dir.path()).expect_err("damaged");
             assert!(matches!(error, NodeIdFileError::Damaged { .. }), "{text:?}");
             assert!(error.to_string().contains("remove it to start as a new node"), "{error}");
         }

@@ -1,4 +1,5 @@
-//! The lock around the node. A [`Hold`] is the only way to the node, so each use is measured, and no panic goes unnoticed.
+//! The lock around the node. A [`NodeGuard`] is the only way to the node, so each use is measured, and no panic goes
+//! unnoticed.
 
 use std::{
     ops::{Deref, DerefMut},
@@ -12,6 +13,7 @@ use roster_model::Tick;
 
 use crate::Clock;
 
+/// The mutex around the engine. It also records the longest time for which it was held.
 pub(super) struct NodeLock {
     locked: Mutex<LockedNode>,
     longest_hold: AtomicU64,
@@ -19,19 +21,30 @@ pub(super) struct NodeLock {
 
 pub(super) struct LockedNode {
     pub(super) node: Node,
-    /// When the dispatcher wakes by itself.
-    pub(super) armed: Option<Tick>,
+    /// When the dispatcher plans to poll the engine next. An input that makes something due earlier must wake it.
+    pub(super) next_poll: Option<Tick>,
 }
 
 impl NodeLock {
     pub(super) fn new(node: Node) -> Self {
-        Self { locked: Mutex::new(LockedNode { node, armed: None }), longest_hold: AtomicU64::new(0) }
+        Self { locked: Mutex::new(LockedNode { node, next_poll: None }), longest_hold: AtomicU64::new(0) }
     }
 
-    pub(super) fn hold<'a>(&'a self, clock: &'a Clock) -> Hold<'a> {
-        let guard = self.locked.lock();
-        let (since, outer_panic) = (clock.elapsed(), std::thread::panicking());
-        Hold { monitor: Monitor { longest: &self.longest_hold, clock, since, outer_panic }, guard }
+    /// Blocks until this thread has the lock. `clock` measures how long the lock is then held.
+    pub(super) fn lock<'a>(&'a self, clock: &'a Clock) -> NodeGuard<'a> {
+        self.monitor(self.locked.lock(), clock)
+    }
+
+    /// Takes the lock without waiting. Returns `None` if another thread has it.
+    pub(super) fn try_lock<'a>(&'a self, clock: &'a Clock) -> Option<NodeGuard<'a>> {
+        Some(self.monitor(self.locked.try_lock()?, clock))
+    }
+
+    /// Wraps the guard of the mutex, so that the time under the lock is measured and a panic ends the process.
+    fn monitor<'a>(&'a self, guard: MutexGuard<'a, LockedNode>, clock: &'a Clock) -> NodeGuard<'a> {
+        let since = clock.elapsed();
+        let outer_panic = std::thread::panicking();
+        NodeGuard { monitor: Monitor { longest: &self.longest_hold, clock, since, outer_panic }, guard }
     }
 
     /// The longest time that the lock was held, in microseconds.
@@ -40,14 +53,14 @@ impl NodeLock {
     }
 }
 
-/// One hold of the node's lock.
-pub(super) struct Hold<'a> {
+/// Exclusive access to the node. Dropping it releases the lock.
+pub(super) struct NodeGuard<'a> {
     /// First, so that it is dropped before the lock is free.
     monitor: Monitor<'a>,
     guard: MutexGuard<'a, LockedNode>,
 }
 
-impl Hold<'_> {
+impl NodeGuard<'_> {
     /// Gives the lock to a thread that waits for it.
     pub(super) fn unlock_fair(self) {
         drop(self.monitor);
@@ -55,7 +68,7 @@ impl Hold<'_> {
     }
 }
 
-impl Deref for Hold<'_> {
+impl Deref for NodeGuard<'_> {
     type Target = LockedNode;
 
     fn deref(&self) -> &LockedNode {
@@ -63,16 +76,16 @@ impl Deref for Hold<'_> {
     }
 }
 
-impl DerefMut for Hold<'_> {
+impl DerefMut for NodeGuard<'_> {
     fn deref_mut(&mut self) -> &mut LockedNode {
         &mut self.guard
     }
 }
 
-/// Notes how long a hold was.
+/// Measures how long the lock was held.
 ///
-/// If it is dropped by a panic that started under the lock, it ends the process. A panic elsewhere also closes connections,
-/// which takes the lock, and does not end the process.
+/// If it is dropped by a panic that started under the lock, it ends the process. A panic elsewhere also closes
+/// connections, which takes the lock, and does not end the process.
 struct Monitor<'a> {
     longest: &'a AtomicU64,
     clock: &'a Clock,

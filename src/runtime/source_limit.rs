@@ -3,6 +3,7 @@
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet, HashMap, HashSet},
+    fmt,
     hash::{BuildHasher, Hash},
     net::{IpAddr, Ipv6Addr},
     time::Duration,
@@ -12,7 +13,8 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-/// An IPv4 address or an IPv6 /64 network, because one machine can have all addresses of that. The default is an unknown one.
+/// An IPv4 address or an IPv6 /64 network, because one machine can have all addresses of that. The default is an
+/// unknown one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Source(Option<IpAddr>);
 
@@ -25,9 +27,10 @@ impl From<IpAddr> for Source {
     }
 }
 
-/// Limits work in progress. New work never waits: the source that has most loses its oldest.
+/// Limits concurrent work. New work never waits: at the limit, the oldest work of the source with the most work is
+/// cancelled.
 pub struct FairLimit {
-    most: usize,
+    capacity: usize,
     running: Mutex<RunningWork>,
 }
 
@@ -44,6 +47,7 @@ struct RunningWork {
 }
 
 impl RunningWork {
+    /// Applies `change` to the work of one source, and keeps the total count and the eviction order up to date.
     fn change<T>(&mut self, source: Source, change: impl FnOnce(&mut Work) -> T) {
         let place = |work: &Work| work.keys().next().map(|oldest| (work.len(), Reverse(*oldest), source));
         let mut work = self.by_source.remove(&source).unwrap_or_default();
@@ -60,7 +64,7 @@ impl RunningWork {
     }
 }
 
-/// Counts until it is dropped.
+/// Counts one piece of work as running until it is dropped.
 struct Permit<'a> {
     limit: &'a FairLimit,
     source: Source,
@@ -74,24 +78,26 @@ impl Drop for Permit<'_> {
 }
 
 impl FairLimit {
-    /// Allows `most` at the same time.
-    pub fn new(most: usize) -> Self {
-        Self { most, running: Mutex::default() }
+    /// Creates a limit of `capacity` concurrent pieces of work, for all sources together.
+    pub fn new(capacity: usize) -> Self {
+        Self { capacity, running: Mutex::default() }
     }
 
-    /// Does work for a source. None if it had to make room for other work.
+    /// Runs `work` on behalf of a source. Returns `None` if it was cancelled to make room for newer work.
     pub async fn run<T>(&self, source: Source, work: impl Future<Output = T>) -> Option<T> {
         let evicted = CancellationToken::new();
         let _permit = self.acquire(source, evicted.clone().drop_guard());
         evicted.run_until_cancelled(work).await
     }
 
+    /// Registers new work, which dropping `guard` cancels. Above the limit, cancels the oldest work of the source that
+    /// has the most.
     fn acquire(&self, source: Source, guard: DropGuard) -> Permit<'_> {
         let mut running = self.running.lock();
         running.last_number += 1;
         let number = running.last_number;
         running.change(source, |work| work.insert(number, guard));
-        if running.count > self.most
+        if running.count > self.capacity
             && let Some(&(_, _, largest)) = running.order.last()
         {
             running.change(largest, Work::pop_first);
@@ -102,9 +108,9 @@ impl FairLimit {
 
 /// Each problem of a source is logged once in this time.
 const REPEAT: Duration = Duration::from_secs(3_600);
-/// The most sources whose problems are logged in that time.
+/// The maximum number of sources whose problems are logged in that time.
 const LOGGED_SOURCES: usize = 1_000;
-/// The most problems of each.
+/// The maximum number of problems of each.
 const LOGGED_PROBLEMS: usize = 16;
 
 /// Limits how often problems of callers are logged.
@@ -118,7 +124,8 @@ struct LoggedProblems {
 }
 
 impl LogLimit {
-    /// Whether to log a problem now.
+    /// Whether to log this problem of this source now. True at most once an hour for each, and only for a bounded
+    /// number of them, so that callers cannot flood the log.
     pub fn allows(&self, source: Source, problem: impl Hash) -> bool {
         let LoggedProblems { since, problems } = &mut *self.0.lock();
         if since.is_none_or(|since| since.elapsed() >= REPEAT) {
@@ -131,6 +138,16 @@ impl LogLimit {
         let problem = problems.hasher().hash_one(problem);
         let logged = problems.entry(source).or_default();
         logged.len() < LOGGED_PROBLEMS && logged.insert(problem)
+    }
+}
+
+impl fmt::Display for Source {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.0 {
+            Some(IpAddr::V4(ip)) => write!(out, "{ip}"),
+            Some(IpAddr::V6(ip)) => write!(out, "{ip}/64"),
+            None => out.write_str("unknown"),
+        }
     }
 }
 

@@ -1,4 +1,5 @@
-//! Passes the panic of a task on to its parent, and so to the server. A node must not go on without one of its background tasks.
+//! Passes the panic of a task on to its parent, and so to the server. A node must not go on without one of its
+//! background tasks.
 
 use tokio::task::JoinError;
 

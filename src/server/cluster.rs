@@ -27,7 +27,8 @@ use crate::server::{
     tls::{CertificateWatch, load_for_nodes},
 };
 
-/// Creates the connections to other nodes. Also returns the watch over the certificate for them, if there is one.
+/// Creates the transport to the other nodes, without connecting yet. With TLS, also returns the watcher that reloads
+/// its certificate.
 pub(super) fn peers(
     settings: &ServerSettings,
     runtime: &Arc<Runtime>,
@@ -58,8 +59,8 @@ pub(super) fn peers(
     Ok((Peers::new(runtime.clone(), &settings)?, certificate))
 }
 
-/// Gives the node the publications that its clients had before the restart. If the file cannot be read, the clients register
-/// again.
+/// Loads the ephemeral instances that the last run wrote to the journal, and passes them to the engine. An unreadable
+/// file is only logged, because clients register again.
 pub(super) fn restore(runtime: &Runtime, data: &DataDir) {
     match data.load_publications() {
         Ok((_, states)) if states.is_empty() => {}
@@ -67,8 +68,8 @@ pub(super) fn restore(runtime: &Runtime, data: &DataDir) {
             tracing::info!(publications = states.len(), "restored the publications of the last run");
             let mut states = states.into_iter();
             while states.len() > 0 {
-                let some = states.by_ref().take(limits::JOURNAL_BATCH).collect();
-                let restored = runtime.handle(Input::Restore { at, states: some });
+                let batch = states.by_ref().take(limits::JOURNAL_BATCH).collect();
+                let restored = runtime.handle(Input::Restore { at, states: batch });
                 debug_assert!(restored.is_ok(), "the node never refuses `Input::Restore`");
             }
         }
@@ -111,7 +112,7 @@ pub(super) struct OutputDelivery {
 }
 
 impl OutputDelivery {
-    /// Creates it. `loaded` is cancelled at once if the node serves already.
+    /// Connects the destinations of the engine's outputs. `loaded` is cancelled at once if the node serves already.
     pub(super) fn new(
         runtime: Arc<Runtime>,
         connections: Arc<Connections>,
@@ -127,11 +128,13 @@ impl OutputDelivery {
         Self { runtime, connections, udp, peers, prober, loaded, left: CancellationToken::new() }
     }
 
-    /// Passes on outputs until `stop`.
+    /// Polls the engine and delivers its outputs, until `stop` is cancelled.
     pub(super) async fn run(self, stop: CancellationToken) {
         self.runtime.dispatch(|output| self.deliver(output), stop.cancelled_owned()).await;
     }
 
+    /// Routes one output of the engine to the part that acts on it: a client connection, another node, the prober or
+    /// the log.
     fn deliver(&self, output: Output) {
         match output {
             Output::Encode(_) => unreachable!("the runtime encodes"),
@@ -140,17 +143,21 @@ impl OutputDelivery {
             Output::ServiceChanged(key) => self.connections.service_watches().changed(&key),
             Output::ConfigChanged(key) => self.connections.config_watches().changed(&key),
             Output::LargeList(list) => {
-                let (service, bytes, subscribers) = (&list.service, list.bytes, list.outgrown().0);
+                let service = &list.service;
+                let bytes = list.bytes;
+                let subscribers = list.outgrown().0;
                 tracing::warn!(%service, bytes, subscribers, outgrows = %list,
                                         "the instance list of a service is too large for some subscribers, which get no more pushes; split the service");
             }
             Output::Probe(probe) => self.prober.begin(*probe),
-            Output::HealthChanged(told) => {
-                let InstanceHealth { publication, address: Address { ip, port, .. }, status } = *told;
-                let (service, reason) = (publication.service, status.reason);
-                match status.healthy {
-                    true => tracing::info!(%service, %ip, port, %reason, "an instance is healthy again"),
-                    false => tracing::warn!(%service, %ip, port, %reason, "an instance is unhealthy"),
+            Output::HealthChanged(health) => {
+                let InstanceHealth { publication, address: Address { ip, port, .. }, status } = *health;
+                let service = publication.service;
+                let reason = status.reason;
+                if status.healthy {
+                    tracing::info!(%service, %ip, port, %reason, "an instance is healthy again");
+                } else {
+                    tracing::warn!(%service, %ip, port, %reason, "an instance is unhealthy");
                 }
             }
             Output::Peer { to, message } => self.peers.deliver(to, message),

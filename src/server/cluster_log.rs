@@ -1,4 +1,5 @@
-//! Logs and records changes of the cluster: members that come and go, wrong clocks, and expiries that are delayed by `self_preservation`.
+//! Logs and records changes of the cluster: members that come and go, wrong clocks, and expiries that are delayed by
+//! `self_preservation`.
 //!
 //! This is done from outside, because the core is pure and does not log.
 
@@ -12,9 +13,9 @@ use roster_runtime::Runtime;
 use roster_wire::peer::MemberState;
 use tokio::time::{MissedTickBehavior, interval};
 
-/// Interval for checking whether expiries are delayed. The node retries them more often, so each check sees all that are still
-/// delayed.
-const LOOK: Duration = Duration::from_millis(2 * limits::SELF_PRESERVATION_RETRY_MILLIS);
+/// Interval for checking whether expiries are delayed. The node retries them more often, so each check sees all that
+/// are still delayed.
+const CHECK_INTERVAL: Duration = Duration::from_millis(2 * limits::SELF_PRESERVATION_RETRY_MILLIS);
 
 /// A change of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,8 +27,9 @@ enum ClusterEvent {
     ClockDiffers(CompactString),
     ClockAgrees(CompactString),
     /// Expiries are being delayed. Contains the number of delayed attempts since the last check.
-    HoldingBack(u64),
-    LetGo,
+    ExpiriesDelayed(u64),
+    /// Expiries are no longer delayed.
+    ExpiriesResumed,
     /// A node joined the cluster.
     Added(CompactString),
     /// A node was removed from the cluster.
@@ -47,16 +49,16 @@ impl ClusterEvent {
                 tracing::warn!(%peer, "the clock of a node differs from the clock of this node; correct the wrong one");
             }
             ClusterEvent::ClockAgrees(peer) => tracing::warn!(%peer, "the clock of a node is right again"),
-            ClusterEvent::HoldingBack(tries) => {
+            ClusterEvent::ExpiriesDelayed(tries) => {
                 tracing::warn!(tries, "expiries are delayed: too many instances of a service would expire at once");
             }
             ClusterEvent::Added(peer) => tracing::info!(%peer, "a node joined the cluster"),
             ClusterEvent::Removed(peer) => tracing::info!(%peer, "a node was removed from the cluster"),
-            ClusterEvent::LetGo => tracing::warn!("expiries are no longer delayed"),
+            ClusterEvent::ExpiriesResumed => tracing::warn!("expiries are no longer delayed"),
         }
     }
 
-    /// The event for the flight recorder, if that keeps it.
+    /// Converts the event for the flight recorder. `None` for events that are only logged.
     fn recorded(&self) -> Option<EventKind> {
         let (peer, change) = match self {
             ClusterEvent::Suspect(peer) => (peer, MemberEvent::Suspect),
@@ -67,8 +69,8 @@ impl ClusterEvent {
             ClusterEvent::Removed(peer) => (peer, MemberEvent::Removed),
             ClusterEvent::ClockDiffers(_)
             | ClusterEvent::ClockAgrees(_)
-            | ClusterEvent::HoldingBack(_)
-            | ClusterEvent::LetGo => return None,
+            | ClusterEvent::ExpiriesDelayed(_)
+            | ClusterEvent::ExpiriesResumed => return None,
         };
         Some(EventKind::Member(peer.clone(), change))
     }
@@ -77,8 +79,8 @@ impl ClusterEvent {
 /// The last known state, to find what changed.
 struct ClusterLog {
     cluster: Arc<Cluster>,
-    /// Members that were up at least once, by configured address. Before that, changes of a member are not logged, because
-    /// nodes that start do not know each other for a moment.
+    /// Members that were up at least once, by configured address. Before that, changes of a member are not logged,
+    /// because nodes that start do not know each other for a moment.
     known: BTreeSet<CompactString>,
     held_back: u64,
     holding: bool,
@@ -87,22 +89,26 @@ struct ClusterLog {
 impl ClusterLog {
     fn new(cluster: Arc<Cluster>, held_back: u64) -> Self {
         let is_up = |peer: &&Peer| peer.state == MemberState::Up;
-        let known = cluster.peers.iter().filter(is_up).map(|peer| peer.told.clone()).collect();
+        let known = cluster.peers.iter().filter(is_up).map(|peer| peer.listed_address.clone()).collect();
         Self { cluster, known, held_back, holding: false }
     }
 
+    /// Compares the members with their previous state, remembers the new state, and returns the differences as events.
+    /// Restarts and changes of state count only for a member that has been up before, so that a cluster's start is
+    /// quiet.
     fn members(&mut self, cluster: Arc<Cluster>) -> Vec<ClusterEvent> {
         let mut events = Vec::new();
-        let found = |among: &Cluster, one: &Peer| among.peers.iter().position(|peer| peer.told == one.told);
+        let found =
+            |among: &Cluster, one: &Peer| among.peers.iter().position(|peer| peer.listed_address == one.listed_address);
         for gone in self.cluster.peers.iter().filter(|before| found(&cluster, before).is_none()) {
-            self.known.remove(&gone.told);
+            self.known.remove(&gone.listed_address);
             events.push(ClusterEvent::Removed(gone.address.clone()));
         }
         for now in &cluster.peers {
             let peer = || now.address.clone();
-            let was_known = self.known.contains(&now.told);
+            let was_known = self.known.contains(&now.listed_address);
             if now.state == MemberState::Up {
-                self.known.insert(now.told.clone());
+                self.known.insert(now.listed_address.clone());
             }
             let Some(before) = found(&self.cluster, now).map(|place| &self.cluster.peers[place]) else {
                 events.push(ClusterEvent::Added(peer()));
@@ -127,26 +133,29 @@ impl ClusterLog {
         events
     }
 
+    /// Returns an event if self-preservation has begun or ceased to delay expiries since the last call. `all` is the
+    /// total count of delayed attempts so far.
     fn held_back(&mut self, all: u64) -> Option<ClusterEvent> {
         let tries = all - std::mem::replace(&mut self.held_back, all);
         let was = std::mem::replace(&mut self.holding, tries > 0);
         match (was, self.holding) {
-            (false, true) => Some(ClusterEvent::HoldingBack(tries)),
-            (true, false) => Some(ClusterEvent::LetGo),
+            (false, true) => Some(ClusterEvent::ExpiriesDelayed(tries)),
+            (true, false) => Some(ClusterEvent::ExpiriesResumed),
             _ => None,
         }
     }
 }
 
-/// Logs changes of the cluster, and has them recorded. Completes when the runtime is dropped.
+/// Logs changes of the members, and when self-preservation begins or ceases to delay expiries. The flight recorder also
+/// gets the changes of the members. Never completes.
 pub(super) async fn log_changes(runtime: Arc<Runtime>, recorder: Option<Arc<FlightRecorder>>) {
     let mut changes = runtime.cluster_changes();
-    // In its own statement, so that the borrow ends here. Whoever changes the value holds the node's lock, which `stats` needs
-    // too.
+    // In its own statement, so that the borrow ends here. Whoever changes the value holds the node's lock, which
+    // `stats` needs too.
     let cluster = changes.borrow_and_update().clone();
     let mut log = ClusterLog::new(cluster, runtime.stats().held_back);
-    let mut looks = interval(LOOK);
-    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut checks = interval(CHECK_INTERVAL);
+    checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
             changed = changes.changed() => {
@@ -154,12 +163,18 @@ pub(super) async fn log_changes(runtime: Arc<Runtime>, recorder: Option<Arc<Flig
                 let Ok(()) = changed else { return };
                 let cluster = changes.borrow_and_update().clone();
                 let events = log.members(cluster);
-                events.iter().for_each(ClusterEvent::log);
+                for event in &events {
+                    event.log();
+                }
                 if let Some(recorder) = &recorder {
                     recorder.note(events.iter().filter_map(ClusterEvent::recorded).collect()).await;
                 }
             }
-            _ = looks.tick() => log.held_back(runtime.stats().held_back).iter().for_each(ClusterEvent::log),
+            _ = checks.tick() => {
+                if let Some(event) = log.held_back(runtime.stats().held_back) {
+                    event.log();
+                }
+            }
         }
     }
 }
@@ -171,8 +186,8 @@ mod tests {
 
     use super::*;
 
-    fn cluster(life: Option<u64>, state: MemberState, skewed: bool) -> Arc<Cluster> {
-        let incarnation = life.map(|since| Incarnation { node: NodeId(2), since });
+    fn cluster(incarnation: Option<u64>, state: MemberState, skewed: bool) -> Arc<Cluster> {
+        let incarnation = incarnation.map(|since| Incarnation { node: NodeId(2), since });
         let peer = Peer { incarnation, state, phase: Phase::Serving, skewed, ..Peer::unheard("n2:1".into()) };
         let this = Incarnation { node: NodeId(1), since: 1 };
         Arc::new(Cluster { this, address: "n1:1".into(), phase: Phase::Serving, peers: vec![peer] })
@@ -229,12 +244,12 @@ mod tests {
         let expected = [
             None,
             None,
-            Some(ClusterEvent::HoldingBack(4)),
+            Some(ClusterEvent::ExpiriesDelayed(4)),
             None,
             None,
-            Some(ClusterEvent::LetGo),
+            Some(ClusterEvent::ExpiriesResumed),
             None,
-            Some(ClusterEvent::HoldingBack(1)),
+            Some(ClusterEvent::ExpiriesDelayed(1)),
         ];
         assert_eq!(told, expected);
     }

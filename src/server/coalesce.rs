@@ -1,7 +1,7 @@
 //! Collects what a connection writes in one turn, and gives it to the kernel at once.
 //!
-//! HTTP/2 flushes after each longer frame: twice for a response with a list, and for each 16 KiB of a push. A write to a socket
-//! costs far more than a copy of these bytes.
+//! HTTP/2 flushes after each longer frame: twice for a response with a list, and for each 16 KiB of a push. A write to
+//! a socket costs far more than a copy of these bytes.
 
 use std::{
     io::{self, IoSlice},
@@ -11,12 +11,13 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 
-/// The most bytes that wait here.
+/// The maximum number of bytes that wait here.
 const BUFFER_BYTES: usize = 64 * 1024;
 
-/// A stream whose flush does nothing. Whoever polls its user calls [`CoalescingStream::poll_send`] on a clone afterwards.
+/// A stream that buffers writes and ignores flushes. After each poll of the HTTP connection, its owner must call
+/// [`CoalescingStream::poll_send`] on a clone.
 #[derive(Debug)]
 pub(super) struct CoalescingStream<S>(Arc<Mutex<BufferedStream<S>>>);
 
@@ -27,9 +28,12 @@ struct BufferedStream<S> {
     buffer: Vec<u8>,
     /// So many bytes of the buffer are written.
     written: usize,
+    /// How many more bytes may be read in this turn. None for no limit.
+    read_limit: Option<usize>,
 }
 
 impl<S: AsyncWrite + Unpin> BufferedStream<S> {
+    /// Writes the whole buffer to the underlying stream, without flushing that stream.
     fn poll_drain(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         while self.written < self.buffer.len() {
             match ready!(Pin::new(&mut self.stream).poll_write(context, &self.buffer[self.written..]))? {
@@ -45,7 +49,18 @@ impl<S: AsyncWrite + Unpin> BufferedStream<S> {
 
 impl<S: AsyncWrite + Unpin> CoalescingStream<S> {
     pub(super) fn new(stream: S) -> Self {
-        Self(Arc::new(Mutex::new(BufferedStream { stream, buffer: Vec::new(), written: 0 })))
+        Self(Arc::new(Mutex::new(BufferedStream { stream, buffer: Vec::new(), written: 0, read_limit: None })))
+    }
+
+    /// Sets how many more bytes may be read in total, until the next call. `None` lifts the limit. The rest stays in
+    /// the socket, which slows the sender.
+    pub(super) fn limit_reads(&self, bytes: Option<usize>) {
+        self.0.lock().read_limit = bytes;
+    }
+
+    /// Calls `read` with the underlying stream, for example to ask for the state of its socket.
+    pub(super) fn inspect<T>(&self, read: impl FnOnce(&S) -> T) -> T {
+        read(&self.0.lock().stream)
     }
 
     /// Writes and flushes all that waits.
@@ -65,7 +80,20 @@ impl<S> Clone for CoalescingStream<S> {
 
 impl<S: AsyncRead + Unpin> AsyncRead for CoalescingStream<S> {
     fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0.lock().stream).poll_read(context, into)
+        let BufferedStream { stream, read_limit, .. } = &mut *self.0.lock();
+        match read_limit {
+            None => Pin::new(stream).poll_read(context, into),
+            Some(0) => {
+                context.waker().wake_by_ref();
+                Poll::Pending
+            }
+            Some(left) => {
+                let mut limited = stream.take(*left as u64);
+                let read = Pin::new(&mut limited).poll_read(context, into);
+                *left = limited.limit() as usize;
+                read
+            }
+        }
     }
 }
 

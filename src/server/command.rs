@@ -54,6 +54,8 @@ pub fn run(args: ServerArgs) -> LocalBoxFuture<'static, anyhow::Result<ExitCode>
     Box::pin(execute(args))
 }
 
+/// Loads the settings, starts a node, and stops it at a signal or when it cannot go on. If its data turns out to be
+/// rolled back, restarts the process.
 async fn execute(args: ServerArgs) -> anyhow::Result<ExitCode> {
     if args.short_help {
         let all = ServerArgs::augment_args(clap::Command::new("roster server"));
@@ -64,7 +66,8 @@ async fn execute(args: ServerArgs) -> anyhow::Result<ExitCode> {
     let settings = args.settings.load(args.config.as_deref())?;
     let log = Arc::new(Log::install(&settings.log, settings.log_format == LogFormat::Json)?);
     // Install the signal handlers before the node opens its ports, so that no signal is missed.
-    let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut terminate = signal(SignalKind::terminate())?;
     let input = args.exit_with_parent.then(standard_input).transpose()?;
     let mut server = Server::start_with_log(&settings, Some(log)).await?;
     let mut asked_to_stop = pin!(async {
@@ -74,7 +77,8 @@ async fn execute(args: ServerArgs) -> anyhow::Result<ExitCode> {
             () = end_of(input) => {}
         }
     });
-    let (ready, addresses) = (server.ready(), server.addresses());
+    let ready = server.ready();
+    let addresses = server.addresses();
     let serve = async {
         ready.await;
         announce(addresses, &settings);
@@ -89,6 +93,7 @@ async fn execute(args: ServerArgs) -> anyhow::Result<ExitCode> {
     server.stop().await;
     match cause {
         Some(StopCause::BinaryTooOld(error)) => return Err(error).context("cannot be a member of this cluster"),
+        Some(StopCause::StuckStore(error)) => return Err(error.into()),
         Some(StopCause::TaskFailed(error)) => {
             return Err(error).context("a background task has failed; restart the node, and please report this bug");
         }
@@ -101,7 +106,8 @@ async fn execute(args: ServerArgs) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Replaces this process by a new run of the same command. It keeps its process id, so no supervisor is needed. Returns only an error.
+/// Replaces this process by a new run of the same command. It keeps its process id, so no supervisor is needed. Returns
+/// only an error.
 fn restart() -> io::Error {
     env::current_exe().map_or_else(|error| error, |program| Command::new(program).args(env::args_os().skip(1)).exec())
 }
@@ -119,6 +125,7 @@ async fn end_of(input: Option<pipe::Receiver>) {
     let _ = tokio::io::copy(&mut input, &mut tokio::io::sink()).await;
 }
 
+/// Prints that the node is ready and where it listens. Warns if other machines can use it without authentication.
 fn announce([main, grpc]: [SocketAddr; 2], settings: &ServerSettings) {
     say(format_args!(
         "roster {} is ready: {main} for HTTP, {grpc} for gRPC clients (they are configured with {main}), data in {}",

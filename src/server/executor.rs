@@ -6,14 +6,16 @@ use tokio::task::coop;
 
 /// Starts each request in the task of its connection. Only one that has to wait gets a task of its own.
 ///
-/// Most requests are answered at once. They then wake no other thread, and the responses of one read leave in one write.
+/// Most requests are answered at once. They then wake no other thread, and the responses of one read leave in one
+/// write.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct EagerExecutor;
 
 impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for EagerExecutor {
     fn execute(&self, request: F) {
         // A spawned task is polled again, so the first poll needs no waker.
-        let (mut request, mut context) = (Box::pin(request), Context::from_waker(Waker::noop()));
+        let mut request = Box::pin(request);
+        let mut context = Context::from_waker(Waker::noop());
         // Each request uses up some of the connection's turn, so a busy connection cannot keep a thread.
         let has_turn = coop::has_budget_remaining()
             && coop::poll_proceed(&mut context).map(|turn| turn.made_progress()).is_ready();

@@ -6,9 +6,10 @@ use std::{
     time::Duration,
 };
 
-use roster_runtime::{Party, connection};
+use roster_runtime::{Party, Source, connection};
 use tokio::net::{TcpListener, TcpStream};
 
+use super::connection_job::has_client_closed;
 use crate::server::{
     StartError,
     tls::{ClientStream, ClientTls},
@@ -28,19 +29,25 @@ pub(super) fn bind(host: IpAddr, port: u16) -> Result<TcpListener, StartError> {
 
 /// Accepts connections forever and serves each in its own task.
 pub(super) async fn accept(listener: TcpListener, app: Arc<App>, tls: Option<Arc<ClientTls>>) {
-    loop {
-        match listener.accept().await {
-            Ok((stream, peer)) => {
-                tokio::spawn(serve(app.clone(), tls.clone(), stream, peer));
-            }
-            Err(error) => {
-                tracing::warn!(%error, "cannot accept connections");
-                tokio::time::sleep(ACCEPT_PAUSE).await;
+    let accepting = async {
+        loop {
+            match listener.accept().await {
+                Ok((stream, peer)) => {
+                    tokio::spawn(serve(app.clone(), tls.clone(), stream, peer));
+                }
+                Err(error) => {
+                    tracing::warn!(%error, "cannot accept connections");
+                    tokio::time::sleep(ACCEPT_PAUSE).await;
+                }
             }
         }
-    }
+    };
+    // While this waits for its turn, new connections wait in the backlog of the listener.
+    app.admission().handshake(Party::Anonymous(Source::default()), accepting).await;
 }
 
+/// Serves one accepted socket until it closes, after the TLS handshake if there is one. Drops the socket at once if its
+/// address has used up its quota of open files.
 async fn serve(app: Arc<App>, tls: Option<Arc<ClientTls>>, stream: TcpStream, peer: SocketAddr) {
     let Ok(local) = stream.local_addr() else {
         return;
@@ -54,7 +61,13 @@ async fn serve(app: Arc<App>, tls: Option<Arc<ClientTls>>, stream: TcpStream, pe
     }
     let stream = match tls {
         None => Some(ClientStream::Left(stream)),
-        Some(tls) => tls.accept(stream, peer).await,
+        Some(tls) => {
+            let accept = async {
+                let has_given_up = app.admission().is_saturated() && has_client_closed(&stream);
+                if has_given_up { None } else { Box::pin(tls.accept(stream, peer)).await }
+            };
+            Box::pin(app.admission().handshake(Party::Address(peer.ip().into()), accept)).await
+        }
     };
     if let Some(stream) = stream {
         app.serve(stream, peer, local).await;

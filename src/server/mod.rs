@@ -1,15 +1,21 @@
 //! Wires all parts into a running node, and shuts it down. Start at [`Server::start`].
 //!
+//! Follow one registration. `listen.rs` accepts the client's socket, and `tls/` does the handshake if the first byte
+//! asks for TLS. `transport.rs` serves HTTP on the socket, under admission control, and passes the request to the gRPC
+//! or the HTTP API, which gives it to the engine. The response leaves in one write. Then the engine produces outputs,
+//! and `cluster.rs` routes them: pushes to the connections of the subscribers, and Distro messages to the other nodes.
+//!
 //! - `settings/`: flags, environment and file. `settings/raw.rs` lists all settings.
 //! - `listen.rs`, `tls/`, `transport.rs`: accept connections, and pass their requests to `api/`. `executor.rs` and
-//!   `coalesce.rs` make that cheap.
-//! - `cluster.rs` starts Raft and the peer streams, and delivers the outputs of the engine. `own_entry.rs` finds this node in
-//!   `peers`.
+//!   `coalesce.rs` make that cheap, and `connection_job.rs` fair.
+//! - `cluster.rs` starts Raft and the peer streams, and delivers the outputs of the engine. `own_entry.rs` finds this
+//!   node in `peers`.
 
 mod cluster;
 mod cluster_log;
 mod coalesce;
 pub mod command;
+mod connection_job;
 mod executor;
 mod listen;
 mod own_entry;
@@ -39,7 +45,7 @@ use roster_api::{
 use roster_auth::{Authorizer, FirstAdmin};
 use roster_cluster::{
     peer::AddressError,
-    raft::{Group, MemberIdentityError, VersionFileError, check_version},
+    raft::{Group, MemberIdentityError, VersionFileError, check_version, store::StoreError},
 };
 use roster_console as console;
 use roster_engine::node::{Input, Membership};
@@ -142,6 +148,8 @@ pub enum StopCause {
     Removed,
     /// Its data directory was rolled back. At its next start it joins as a new member.
     RolledBack,
+    /// Its database hangs.
+    StuckStore(StoreError),
     /// The cluster is too new for this binary.
     BinaryTooOld(BinaryTooOld),
     /// One of its background tasks has panicked.
@@ -167,19 +175,22 @@ pub struct Server {
 struct Signals {
     /// Cancelled when the node starts to stop.
     stop: CancellationToken,
-    /// Cancelled when the other nodes have been told everything.
+    /// Cancelled at the end of the shutdown. It stops the tasks that were still needed to inform the other nodes.
     ended: CancellationToken,
+    /// Cancelled when the node has loaded the publications of the other nodes.
     loaded: CancellationToken,
+    /// Cancelled when all reachable nodes know that this node leaves.
     left: CancellationToken,
 }
 
 /// When the node stops, it closes its connections in this many groups.
 const RESET_SLICES: usize = 10;
 /// How long to wait until the other nodes know that this node leaves.
-const LEAVING: Duration = Duration::from_secs(2);
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Server {
-    /// Starts a node. When this returns, the node answers requests.
+    /// Starts a node, and returns when its ports are open. It may still refuse clients then; [`Server::ready`] waits
+    /// until it serves them.
     pub fn start(settings: &ServerSettings) -> BoxFuture<'_, Result<Self, StartError>> {
         Box::pin(Self::start_with_log(settings, None))
     }
@@ -201,6 +212,8 @@ impl Server {
             joins: !bootstrap.is_initial_member && place.peers.is_empty(),
         };
         let runtime = Runtime::start(settings.node, membership, &data)?;
+        let limited = runtime.handle(Input::Quotas(settings.quotas.clone()));
+        debug_assert!(limited.is_ok(), "the node never refuses `Input::Quotas`");
         restore(&runtime, &data);
         let (peers, node_certificate) = cluster::peers(settings, &runtime, place.peers.clone())?;
         let group = Group::new(runtime.clone(), peers.clone(), bootstrap, settings.raft.clone())?;
@@ -211,22 +224,27 @@ impl Server {
             .map_err(|cause| StartError::Udp { host: settings.host, cause })?;
         let recorder = open_recorder(settings, &runtime, &data)?;
         let process = Process { stopping: stop.clone(), log, recorder: recorder.clone() };
-        let (of, http) = (metrics.clone(), settings.http.clone());
+
+        let http = settings.http.clone();
         let auth = Arc::new(Authorizer::new(settings.auth, runtime.clone(), group.clone(), &settings.data)?);
-        let api = Api::new(connections.clone(), of, peers.clone(), group.clone(), process, http, auth.clone());
+        let api =
+            Api::new(connections.clone(), metrics.clone(), peers.clone(), group.clone(), process, http, auth.clone());
         let member_services = add_operator_service(group.routes(), api.ops.clone());
         let grpc = Grpc::new(connections.clone(), metrics.clone(), group.clone(), auth.clone(), api.watches().clone());
         let router = console::router(http::router(&api), auth.clone(), &settings.http);
-        let app = Arc::new(App::new(connections.clone(), grpc, router, settings));
+        let app = Arc::new(App::new(connections.clone(), api.ops.bridges.clone(), grpc, router, settings));
 
         // These tasks go on while the node closes its ports, because it still has to inform the other nodes.
         let ended = CancellationToken::new();
         let targets = settings.probe_targets;
         let deliver = OutputDelivery::new(runtime.clone(), connections.clone(), udp.clone(), peers.clone(), targets);
-        let (loaded, left) = (deliver.loaded.clone(), deliver.left.clone());
+        let loaded = deliver.loaded.clone();
+        let left = deliver.left.clone();
         let mut tasks = JoinSet::new();
         let dns = start_dns(&mut tasks, &stop, settings, &runtime)?;
         tasks.spawn(deliver.run(ended.clone()));
+        tasks.spawn(until(ended.clone(), runtime.clone().monitor_saturation()));
+        tasks.spawn(until(ended.clone(), notify_watchdog(runtime.clone())));
         tasks.spawn(until(stop.clone(), udp.clone().send()));
         tasks.spawn(until(stop.clone(), udp.read()));
         tasks.spawn(until(stop.clone(), connections.clone().detect()));
@@ -274,10 +292,12 @@ impl Server {
         &self.connections
     }
 
-    /// Completes when the node is ready for clients. Before that, a node of a cluster loads the instances that other nodes
-    /// know, and a new cluster creates its first admin.
+    /// Completes when the node is ready for clients. Before that, a node of a cluster loads the instances that other
+    /// nodes know, and a new cluster creates its first admin.
     pub fn ready(&self) -> impl Future<Output = ()> + use<> {
-        let (loaded, auth, group) = (self.signals.loaded.clone(), self.auth.clone(), self.group.clone());
+        let loaded = self.signals.loaded.clone();
+        let auth = self.auth.clone();
+        let group = self.group.clone();
         async move {
             loaded.cancelled().await;
             group.trusts_data().await;
@@ -290,6 +310,7 @@ impl Server {
         loop {
             tokio::select! {
                 error = self.group.binary_too_old() => return StopCause::BinaryTooOld(error),
+                error = self.group.stuck_store() => return StopCause::StuckStore(error),
                 () = self.group.removed() => return StopCause::Removed,
                 () = self.group.rolled_back() => return StopCause::RolledBack,
                 Some(ended) = self.tasks.join_next() => {
@@ -301,15 +322,16 @@ impl Server {
         }
     }
 
-    /// Has these events recorded, and all that happened before.
+    /// Gives these events to the flight recorder, after all that the engine has traced so far. Does nothing if the
+    /// recorder is off.
     async fn record(&self, events: Vec<EventKind>) {
         if let Some(recorder) = &self.recorder {
             recorder.note(events).await;
         }
     }
 
-    /// Stops the node. It hands over the Raft leadership, informs the other nodes, closes its ports and connections, stores
-    /// what its clients publish, and ends its tasks.
+    /// Stops the node. It hands over the Raft leadership, informs the other nodes, closes its ports and connections,
+    /// stores what its clients publish, and ends its tasks.
     pub async fn stop(mut self) {
         let runtime = self.connections.runtime().clone();
         self.group.hand_over().await;
@@ -317,7 +339,7 @@ impl Server {
         debug_assert!(leaving.is_ok(), "nothing to refuse");
         self.record(vec![EventKind::Stopping]).await;
         self.signals.stop.cancel();
-        if timeout(LEAVING, self.signals.left.cancelled()).await.is_err() {
+        if timeout(LEAVE_TIMEOUT, self.signals.left.cancelled()).await.is_err() {
             tracing::warn!("not all members know that this node leaves; they will find out");
         }
         self.connections.reset_gradually(RESET_SLICES, self.grace / RESET_SLICES as u32).await;
@@ -336,11 +358,12 @@ fn open_recorder(
     runtime: &Arc<Runtime>,
     data: &DataDir,
 ) -> Result<Option<Arc<FlightRecorder>>, StartError> {
-    let open = |of| FlightRecorder::open(of, runtime.clone(), data);
+    let open = |options| FlightRecorder::open(options, runtime.clone(), data);
     settings.recorder.map(open).transpose().map_err(|cause| StartError::Recorder { path: data.events(), cause })
 }
 
-/// Records what happens, if the flight recorder is on. Then this never completes.
+/// Runs the flight recorder for ever, and records the start once the node has `loaded`. Returns at once if the recorder
+/// is off.
 async fn record(recorder: Option<Arc<FlightRecorder>>, loaded: CancellationToken) {
     let Some(recorder) = recorder else { return };
     let begin = async {
@@ -351,7 +374,7 @@ async fn record(recorder: Option<Arc<FlightRecorder>>, loaded: CancellationToken
     tokio::join!(begin, recorder.clone().run());
 }
 
-/// Starts the DNS server, if it is on. It cannot answer before the node has loaded.
+/// Opens the DNS port and spawns its task. `None` if DNS is off. It answers only after [`open_ports`].
 fn start_dns(
     tasks: &mut JoinSet<()>,
     stop: &CancellationToken,
@@ -366,7 +389,8 @@ fn start_dns(
     Ok(Some(dns))
 }
 
-/// Serves clients until the node stops. Returns the address of the DNS server, if there is one.
+/// Spawns the tasks that accept clients on both listeners until `stop`, and lets the DNS server begin to answer.
+/// Returns at once, with the address of the DNS server if there is one.
 fn open_ports(
     tasks: &mut JoinSet<()>,
     stop: &CancellationToken,
@@ -381,6 +405,7 @@ fn open_ports(
     dns.map(|dns| dns.begin())
 }
 
+/// Wraps a background task, so that it stops when `end` is cancelled.
 fn until(end: CancellationToken, work: impl Future<Output = ()> + Send + 'static) -> BoxFuture<'static, ()> {
     // All tasks have one type, so the compiler makes the code for spawning them once.
     end.run_until_cancelled_owned(work.boxed()).map(drop).boxed()
@@ -399,7 +424,8 @@ fn auth_tasks(
     }
 }
 
-/// Sends the clients to other nodes whenever this node stops serving persistent data. They would keep old values otherwise.
+/// Sends the clients to other nodes whenever this node stops serving persistent data. They would keep old values
+/// otherwise.
 async fn redirect_clients(group: Arc<Group>, connections: Arc<Connections>) {
     loop {
         group.stopped_serving().await;
@@ -407,6 +433,22 @@ async fn redirect_clients(group: Arc<Group>, connections: Arc<Connections>) {
     }
 }
 
+/// Tells systemd regularly that the engine is live, if the unit has `WatchdogSec`.
+async fn notify_watchdog(runtime: Arc<Runtime>) {
+    let Some(timeout) = sd_notify::watchdog_enabled() else { return };
+    loop {
+        // The send blocks if systemd does not read.
+        if runtime.is_live()
+            && let Ok(Err(error)) =
+                tokio::task::spawn_blocking(|| sd_notify::notify(&[sd_notify::NotifyState::Watchdog])).await
+        {
+            tracing::warn!(%error, "cannot notify the watchdog of systemd");
+        }
+        tokio::time::sleep(timeout / 4).await;
+    }
+}
+
+/// Regularly samples the node's statistics for operators, and compacts the metrics. Never completes.
 async fn upkeep(ops: Arc<Ops>) {
     loop {
         ops.sample().await;
@@ -415,8 +457,9 @@ async fn upkeep(ops: Arc<Ops>) {
     }
 }
 
-/// The address at which other nodes reach a node that listens on `address`. If it listens on all addresses, this is the address
-/// that the system uses for outgoing connections. No packet is sent to find it.
+/// The address at which other nodes reach a node that listens on `address`: that address itself, unless it is a
+/// wildcard. Then it is the IP that the system uses for outgoing connections, or loopback if there is no route. Sends
+/// no packet.
 fn reachable(address: SocketAddr) -> SocketAddr {
     if !address.ip().is_unspecified() {
         return address;
@@ -436,17 +479,19 @@ fn reachable(address: SocketAddr) -> SocketAddr {
     SocketAddr::new(outgoing.map_or(loopback, |outgoing| outgoing.ip()), address.port())
 }
 
+/// The address to which a listener is bound.
 fn local(listener: &TcpListener) -> Result<SocketAddr, StartError> {
     let unknown = SocketAddr::from(([0, 0, 0, 0], 0));
     listener.local_addr().map_err(|cause| StartError::Listen { address: unknown, cause })
 }
 
-/// With port 0 the node looks for free ports from here on. The ports are below the range for outgoing connections. After a
-/// burst of connections thousands of ports in that range are in use for a minute.
+/// With port 0 the node looks for free ports from here on. The ports are below the range for outgoing connections.
+/// After a burst of connections thousands of ports in that range are in use for a minute.
 const FIRST_FREE_PORT: u16 = 30_000;
 const FREE_PORTS: u16 = 1_000;
 
-/// Listens on the main port, the gRPC port and the cluster port.
+/// Listens on the main port, the gRPC port and the cluster port, and returns them in this order. With `port` 0,
+/// searches for three free ports with the right offsets.
 fn listen_all(host: IpAddr, port: u16) -> Result<([TcpListener; 2], TcpListener), StartError> {
     if port != 0 {
         let main = listen::bind(host, port)?;

@@ -1,7 +1,7 @@
 //! Finds the entry of this node in the setting `peers` (Nacos `selfIp`).
 //!
-//! If it does not find exactly one entry, the node does not start. Two nodes that take themselves for the same member would
-//! overwrite each other's data.
+//! If it does not find exactly one entry, the node does not start. Two nodes that take themselves for the same member
+//! would overwrite each other's data.
 
 use std::{
     collections::HashMap,
@@ -65,33 +65,40 @@ struct HostResolver<'a> {
     is_local: &'a dyn Fn(IpAddr) -> bool,
 }
 
-/// Finds the entry of the node that listens on `listening`. A single node has no entry, and `reachable` is its address.
+/// Splits the setting `peers` into the main address of this node, which listens on `listening`, and those of the
+/// others. Resolves host names, and fails unless exactly one entry is this node. Without `peers`, the address is the
+/// setting `advertise`, or else `reachable`.
 pub(super) async fn find(
     cluster: &ClusterSettings,
     listening: SocketAddr,
     reachable: SocketAddr,
 ) -> Result<OwnEntry, OwnEntryError> {
     if cluster.peers.is_empty() {
-        let said = cluster.advertise.as_ref().map(HostPort::to_compact_string);
-        return Ok(OwnEntry { address: said.unwrap_or_else(|| reachable.to_compact_string()), peers: Vec::new() });
+        let advertised = cluster.advertise.as_ref().map(HostPort::to_compact_string);
+        return Ok(OwnEntry {
+            address: advertised.unwrap_or_else(|| reachable.to_compact_string()),
+            peers: Vec::new(),
+        });
     }
     let known = resolve(&cluster.peers).await;
     let addresses = |entry: &HostPort| known.get(&entry.host).cloned().unwrap_or_default();
-    let facts = HostResolver { addresses: &addresses, is_local: &is_local };
-    let own = choose(cluster, listening, &facts)?;
+    let resolver = HostResolver { addresses: &addresses, is_local: &is_local };
+    let own = choose(cluster, listening, &resolver)?;
     let peers = cluster.peers.iter().filter(|peer| *peer != own);
     Ok(OwnEntry { address: own.to_compact_string(), peers: peers.map(HostPort::to_compact_string).collect() })
 }
 
+/// Picks this node's entry in `peers`: the one that `advertise` names, or else the only one that resolves to the
+/// address on which the node listens. Also fails if the node listens on loopback but has remote peers.
 fn choose<'a>(
     cluster: &'a ClusterSettings,
     listening: SocketAddr,
-    facts: &HostResolver<'_>,
+    resolver: &HostResolver<'_>,
 ) -> Result<&'a HostPort, OwnEntryError> {
     let host = listening.ip();
     let advertised = cluster.advertise.as_ref();
     let others = cluster.peers.iter().filter(|peer| Some(*peer) != advertised);
-    if let Some(remote) = others.clone().find(|peer| host.is_loopback() && !is_loopback(&(facts.addresses)(peer))) {
+    if let Some(remote) = others.clone().find(|peer| host.is_loopback() && !is_loopback(&(resolver.addresses)(peer))) {
         return Err(OwnEntryError::Loopback(remote.clone(), host));
     }
     if let Some(own) = advertised {
@@ -99,27 +106,29 @@ fn choose<'a>(
         return entry.ok_or_else(|| OwnEntryError::NotAPeer(own.clone()));
     }
     let is_own = |peer: &&HostPort| {
-        let here = |address: &IpAddr| if host.is_unspecified() { (facts.is_local)(*address) } else { *address == host };
-        peer.port == listening.port() && (facts.addresses)(peer).iter().any(here)
+        let here =
+            |address: &IpAddr| if host.is_unspecified() { (resolver.is_local)(*address) } else { *address == host };
+        peer.port == listening.port() && (resolver.addresses)(peer).iter().any(here)
     };
     let mut own = others.filter(is_own);
     match (own.next(), own.next()) {
         (Some(own), None) => Ok(own),
         (Some(one), Some(other)) => Err(OwnEntryError::Ambiguous(one.clone(), other.clone())),
         (None, _) => {
-            let unknown = cluster.peers.iter().filter(|peer| (facts.addresses)(peer).is_empty());
+            let unknown = cluster.peers.iter().filter(|peer| (resolver.addresses)(peer).is_empty());
             let unknown = unknown.map(|peer| peer.host.clone()).collect();
             Err(OwnEntryError::NotFound(listening, UnresolvedHosts(unknown)))
         }
     }
 }
 
-/// False for a host name that cannot be resolved. It probably belongs to another machine that has not started yet.
+/// Whether a host resolves only to loopback addresses. False if it has no addresses: it is probably another machine
+/// that has not started yet.
 fn is_loopback(addresses: &[IpAddr]) -> bool {
     !addresses.is_empty() && addresses.iter().all(IpAddr::is_loopback)
 }
 
-/// A socket can only be bound to an address of this machine. Nothing is sent.
+/// Whether an IP address belongs to this machine. Binding a socket tests that, and sends nothing.
 fn is_local(address: IpAddr) -> bool {
     UdpSocket::bind((address, 0)).is_ok()
 }
@@ -143,7 +152,9 @@ async fn resolve(entries: &[HostPort]) -> HashMap<CompactString, Vec<IpAddr>> {
     let gather = async {
         // A task that panicked has found nothing.
         while let Some(found) = asked.join_next().await {
-            known.extend(found.ok());
+            if let Ok((host, addresses)) = found {
+                known.insert(host, addresses);
+            }
         }
     };
     if tokio::time::timeout(RESOLVE_TIMEOUT, gather).await.is_err() {
@@ -176,8 +187,8 @@ mod tests {
             entry.ip().or(named.map(IpAddr::from)).into_iter().collect()
         };
         let is_local = |address: IpAddr| address.is_loopback() || address == IpAddr::from([10, 0, 0, 2]);
-        let facts = HostResolver { addresses: &addresses, is_local: &is_local };
-        choose(&cluster, listening, &facts).map_or_else(|fault| fault.to_string(), |own| own.to_string())
+        let resolver = HostResolver { addresses: &addresses, is_local: &is_local };
+        choose(&cluster, listening, &resolver).map_or_else(|fault| fault.to_string(), |own| own.to_string())
     }
 
     #[test]

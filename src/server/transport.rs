@@ -2,14 +2,12 @@
 
 use std::{
     convert::Infallible,
-    future::poll_fn,
     net::SocketAddr,
-    pin::{Pin, pin},
+    pin::pin,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
-    task::{Context, Poll},
     time::Duration,
 };
 
@@ -28,15 +26,18 @@ use roster_api::{
     http::{self, ClientAddress, in_time},
     nacos::grpc::Grpc,
 };
+use roster_bridge::Bridges;
 use roster_model::{CloseReason, Tick, limits};
 use roster_runtime::{
     Party, Quota,
+    admission::Admission,
     connection::{Connection, Connections, Reservation},
 };
 use rustix::process::{Resource, getrlimit};
 use tower::{Layer, ServiceExt, service_fn as tower_fn};
 use tower_http::cors::CorsLayer;
 
+use super::connection_job::ConnectionJob;
 use crate::server::{
     coalesce::CoalescingStream, executor::EagerExecutor, settings::ServerSettings, tls::ClientStream,
     unread_body::ReadToEnd,
@@ -46,17 +47,18 @@ use crate::server::{
 const LINGER: Duration = Duration::from_secs(1);
 /// Limit for the headers of an HTTP/2 request, in bytes. Nacos has the same.
 const HEADER_BYTES: u32 = 8 * 1024;
-/// Limit for the request line and the headers of an HTTP/1.1 request, in bytes. Some clients write a whole list of instances
-/// into the query.
+/// Limit for the request line and the headers of an HTTP/1.1 request, in bytes. Some clients write a whole list of
+/// instances into the query.
 const HEAD_BYTES: usize = 64 * 1024;
 /// Open files that clients must leave to the node at least.
 const OWN_FILES: usize = 256;
 /// So many responses to callers without a login may wait on one connection. Short ones are in no budget.
-const UNSENT: usize = 64;
+const MAX_UNSENT_RESPONSES: usize = 64;
 
 /// What all connections share.
 pub(super) struct App {
     connections: Arc<Connections>,
+    bridges: Arc<Bridges>,
     grpc: Grpc,
     http: Router,
     /// The CORS headers. `None` if no other web page may call the node.
@@ -87,8 +89,17 @@ struct ConnectionContext {
 }
 
 impl App {
-    pub(super) fn new(connections: Arc<Connections>, grpc: Grpc, http: Router, settings: &ServerSettings) -> Self {
-        let (cors, trusted_proxies) = (http::cors(&settings.http.browsers.origins), settings.trusted_proxies.clone());
+    /// Configures the HTTP server for clients, and derives their quota of sockets from the process's limit for open
+    /// files.
+    pub(super) fn new(
+        connections: Arc<Connections>,
+        bridges: Arc<Bridges>,
+        grpc: Grpc,
+        http: Router,
+        settings: &ServerSettings,
+    ) -> Self {
+        let cors = http::cors(&settings.http.browsers.origins);
+        let trusted_proxies = settings.trusted_proxies.clone();
         let timeouts = HttpTimeouts { request: settings.http.timeout, idle: settings.http_idle };
         let files = getrlimit(Resource::Nofile).current.map_or(usize::MAX, |files| files as usize);
         // The store, other nodes and health checks need the rest.
@@ -102,7 +113,7 @@ impl App {
             .auto_date_header(false)
             .max_concurrent_streams(limits::STREAMS_PER_CONNECTION)
             .max_header_list_size(HEADER_BYTES);
-        Self { connections, grpc, http, cors, timeouts, trusted_proxies, sockets, builder }
+        Self { connections, bridges, grpc, http, cors, timeouts, trusted_proxies, sockets, builder }
     }
 
     /// Serves one connection until the client or the node closes it.
@@ -114,23 +125,28 @@ impl App {
             until: AtomicU64::new(0),
             unsent: Arc::default(),
         });
-        let (app, of) = (self.clone(), shared.clone());
+        let app = self.clone();
+        let context = shared.clone();
         let service = service_fn(move |request: Request<Incoming>| {
-            let (app, shared) = (app.clone(), of.clone());
+            let app = app.clone();
+            let shared = context.clone();
             // hyper moves the future several times.
-            Box::pin(async move { Ok::<_, Infallible>(app.count_unsent(app.answer(request, &shared).await, &shared)) })
+            Box::pin(
+                async move { Ok::<_, Infallible>(app.account_response(app.answer(request, &shared).await, &shared)) },
+            )
         });
         let stream = CoalescingStream::new(stream);
-        let mut serving = pin!(self.builder.serve_connection(TokioIo::new(stream.clone()), service));
+        let serving = pin!(self.builder.serve_connection(TokioIo::new(stream.clone()), service));
         let clock = self.connections.runtime().clock();
+        let mut job = ConnectionJob::new(serving, stream, connection, clock);
         let mut deadline: Option<Tick> = Some(self.connections.setup_deadline(connection));
         let mut closing = false;
         loop {
             tokio::select! {
-                () = poll_fn(|context| turn(serving.as_mut(), &stream, context)) => return,
+                () = self.admission().run(&mut job) => return,
                 _ = connection.closing(), if !closing => {
                     closing = true;
-                    serving.as_mut().graceful_shutdown();
+                    job.serving.as_mut().graceful_shutdown();
                     deadline = Some(clock.tick() + LINGER.as_millis() as u64);
                 }
                 () = clock.sleep_until(deadline) => {
@@ -150,14 +166,23 @@ impl App {
         }
     }
 
-    /// Closes a gRPC connection that was not set up in time.
+    pub(super) fn admission(&self) -> &Admission {
+        self.connections.runtime().admission()
+    }
+
+    /// Called at the set-up deadline: closes the connection unless it has done the Nacos set-up or uses xDS.
     fn expect_set_up(&self, connection: &Arc<Connection>) {
         if !connection.is_registered() && !connection.is_discovery() {
             self.connections.close(connection, CloseReason::NeverSetUp);
         }
     }
 
+    /// Routes a request to the gRPC API or to the HTTP API. Refuses requests of Roster's own bridges that have looped
+    /// back.
     async fn answer(self: &Arc<Self>, request: Request<Incoming>, shared: &Arc<ConnectionContext>) -> Response<Body> {
+        if let Some(refusal) = self.bridges.refuse_own_request(request.headers()) {
+            return refusal;
+        }
         if Grpc::is_grpc(&request) {
             return in_time(self.timeouts.request, self.grpc.call(request, &shared.connection)).await;
         }
@@ -165,7 +190,8 @@ impl App {
         Box::pin(self.answer_plain(request, shared)).await
     }
 
-    /// Answers a request that is not gRPC.
+    /// Answers a request that is not gRPC: finds the client's address behind trusted proxies, applies CORS, and
+    /// restarts the idle timeout of the connection.
     async fn answer_plain(
         self: &Arc<Self>,
         mut request: Request<Incoming>,
@@ -189,21 +215,23 @@ impl App {
             Some(cors) => cors.layer(tower_fn(answer)).oneshot(request).await,
         };
         let response = response.unwrap_or_else(|never: Infallible| match never {});
-        self.allow(shared, idle);
+        self.keep_open(shared, idle);
         if response.body().size_hint().exact().is_some() {
             return response;
         }
         // The connection stays open as long as the client reads.
-        let (app, shared) = (self.clone(), shared.clone());
+        let app = self.clone();
+        let shared = shared.clone();
         response.map(|body| {
             Body::new(body.map_frame(move |frame| {
-                app.allow(&shared, idle);
+                app.keep_open(&shared, idle);
                 frame
             }))
         })
     }
 
-    /// Answers a plain HTTP request, if there is enough memory for the response.
+    /// Passes a request to the HTTP router, and reserves memory for the response until it is sent. If the budget has no
+    /// room, the response is replaced by an overload error, although the request has been executed.
     async fn answer_http(
         &self,
         request: Request<Body>,
@@ -221,17 +249,21 @@ impl App {
         }
     }
 
-    /// Closes an HTTP/2 connection on which a caller without a login does not read its responses.
-    fn count_unsent(
+    /// Records the party to which admission control charges this connection. For unauthenticated callers over HTTP/2,
+    /// counts the unsent responses instead, and closes the connection if too many pile up.
+    fn account_response(
         &self,
         response: Response<Body>,
         ConnectionContext { connection, unsent, .. }: &ConnectionContext,
     ) -> Response<Body> {
         let is_trusted = matches!(response.extensions().get(), Some(Party::User(_) | Party::Address(_)));
+        if is_trusted {
+            connection.load().party = response.extensions().get().cloned();
+        }
         if is_trusted || connection.is_plain_http() || connection.is_discovery() {
             return response;
         }
-        if Arc::strong_count(unsent) > UNSENT {
+        if Arc::strong_count(unsent) > MAX_UNSENT_RESPONSES {
             self.connections.close(connection, CloseReason::TooSlow);
         }
         let unsent = unsent.clone();
@@ -242,21 +274,9 @@ impl App {
         response.map(|body| Body::new(body.map_err(hold)))
     }
 
-    /// Keeps a connection for plain HTTP open for at least this time.
-    fn allow(&self, shared: &ConnectionContext, time: Duration) {
+    /// Restarts the idle timeout of a plain HTTP connection, so that it ends `time` from now.
+    fn keep_open(&self, shared: &ConnectionContext, time: Duration) {
         let until = self.connections.runtime().clock().tick() + time.as_millis() as u64;
         shared.until.store(until.0, Relaxed);
     }
-}
-
-/// Polls a connection, and sends what it wrote. Ready when the connection has ended.
-fn turn(
-    serving: Pin<&mut impl Future>,
-    stream: &CoalescingStream<ClientStream>,
-    context: &mut Context<'_>,
-) -> Poll<()> {
-    // After an error hyper does not shut the stream down. Its last message is sent if the socket takes it now.
-    let has_ended = serving.poll(context).is_ready();
-    let has_failed = matches!(stream.poll_send(context), Poll::Ready(Err(_)));
-    if has_ended || has_failed { Poll::Ready(()) } else { Poll::Pending }
 }

@@ -1,7 +1,7 @@
 //! Reads the rest of a request body when the request is already answered.
 //!
-//! Most HTTP/1.1 clients send the whole body before they read the response. If the node closed the connection meanwhile, the
-//! client would report a broken connection instead of the response.
+//! Most HTTP/1.1 clients send the whole body before they read the response. If the node closed the connection
+//! meanwhile, the client would report a broken connection instead of the response.
 
 use std::{
     pin::Pin,
@@ -21,9 +21,9 @@ use hyper::{
 use tokio::{runtime::Handle, time::timeout};
 
 /// Limit for the bytes that are read and dropped. If the client sends more, the connection is closed.
-const BYTES: usize = 64 * 1024 * 1024;
+const MAX_DISCARDED_BYTES: usize = 64 * 1024 * 1024;
 /// Time limit for reading the rest.
-const TIME: Duration = Duration::from_secs(5);
+const DISCARD_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// An HTTP/1.1 request body. When it is dropped, the rest of the body is read and dropped.
 pub(super) struct ReadToEnd {
@@ -34,6 +34,7 @@ pub(super) struct ReadToEnd {
 }
 
 impl ReadToEnd {
+    /// Wraps the body of a request, so that it is read to its end even if the handler drops it.
     pub(super) fn wrap(request: Request<Incoming>) -> Request<Self> {
         let sent = !request.headers().contains_key(EXPECT);
         request.map(|body| Self { body: Some(body), sent })
@@ -68,15 +69,16 @@ impl Drop for ReadToEnd {
         let rest = self.body.take().filter(|body| self.sent && !body.is_end_stream());
         // Without a Tokio runtime the connection is closed too.
         if let (Some(rest), Ok(runtime)) = (rest, Handle::try_current()) {
-            runtime.spawn(timeout(TIME, discard(rest)));
+            runtime.spawn(timeout(DISCARD_TIMEOUT, discard(rest)));
         }
     }
 }
 
+/// Reads and drops the rest of a body, up to about [`MAX_DISCARDED_BYTES`].
 async fn discard(mut body: Incoming) {
     let mut read = 0;
     while let Some(Ok(frame)) = body.frame().await
-        && read <= BYTES
+        && read <= MAX_DISCARDED_BYTES
     {
         read += frame.data_ref().map_or(0, Bytes::len);
     }

@@ -8,14 +8,15 @@ use serde::Deserialize;
 
 use crate::json;
 
-/// A full beat. Of an instance that is known only the address counts; the rest is for one that is not.
+/// A heartbeat that describes its instance. For a registered instance only the address counts; the rest serves to
+/// register an unknown one.
 #[derive(Debug)]
 pub struct FullBeat {
     /// Address of the instance: an IP or a host name, never blank.
     pub ip: CompactString,
     /// Its port.
     pub port: u16,
-    /// The instance to register, or why what is said describes none.
+    /// The instance to register, or why its description is invalid.
     pub instance: Result<Instance, String>,
 }
 
@@ -29,8 +30,8 @@ struct AddressForm {
     port: i32,
 }
 
-/// What is read to register an instance. A null says as little as a missing field. Unknown fields, the service's name among
-/// them, are ignored: the request around the beat says which service is meant.
+/// What is read to register an instance. A null says as little as a missing field. Unknown fields, the service's name
+/// among them, are ignored: the request around the beat says which service is meant.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct BeatInstanceForm {
@@ -44,9 +45,10 @@ struct BeatInstanceForm {
     metadata: Metadata,
 }
 
-/// Reads a full beat; none when it is the JSON `null`. Fails when it names no address. The instance may have `most` bytes of
-/// metadata.
-pub fn decode_beat(body: &[u8], most: usize) -> Result<Option<FullBeat>, String> {
+/// Parses the JSON of a heartbeat that describes its instance. `None` for the JSON `null`. Fails for malformed JSON, a
+/// blank IP or an invalid port. Other faults, such as more than `max_bytes` of metadata, go into
+/// [`FullBeat::instance`], because they matter only if the instance must be registered.
+pub fn decode_beat(body: &[u8], max_bytes: usize) -> Result<Option<FullBeat>, String> {
     let unreadable = |fault: serde_json::Error| format!("the beat does not read: {fault}");
     let Some(AddressForm { ip, port }) = json::read(body).map_err(unreadable)? else { return Ok(None) };
     if ip.trim().is_empty() {
@@ -54,20 +56,23 @@ pub fn decode_beat(body: &[u8], most: usize) -> Result<Option<FullBeat>, String>
     }
     let port = check_port(port.into()).map_err(|illegal| illegal.to_string())?;
     let form = json::read::<BeatInstanceForm>(body).map_err(unreadable);
-    let instance = form.and_then(|form| form.unwrap_or_default().into_instance(&ip, port, most));
+    let instance = form.and_then(|form| form.unwrap_or_default().into_instance(&ip, port, max_bytes));
     Ok(Some(FullBeat { ip, port, instance }))
 }
 
 impl BeatInstanceForm {
-    fn into_instance(self, ip: &str, port: u16, most: usize) -> Result<Instance, String> {
+    /// Builds the instance that a heartbeat registers if it is unknown, by default with weight 1 in the default
+    /// cluster. Fails with a message for the client if it is not ephemeral, has an invalid field, or has more than
+    /// `max_bytes` of metadata.
+    fn into_instance(self, ip: &str, port: u16, max_bytes: usize) -> Result<Instance, String> {
         let illegal = |fault: ParamError| fault.to_string();
         check_param(ParamName::Ip, ip).map_err(illegal)?;
         check_param(ParamName::Cluster, &self.cluster).map_err(illegal)?;
-        self.metadata.check_length(most).map_err(illegal)?;
+        self.metadata.check_length(max_bytes).map_err(illegal)?;
         if self.ephemeral == Some(false) {
             return Err("only ephemeral instances beat".to_owned());
         }
-        // Nacos takes 0 for none, with which nobody would be sent to an instance that beats.
+        // Nacos defaults to weight 0 here, with which the instance would get no calls.
         let weight = self.weight.unwrap_or(1.0);
         if !limits::WEIGHTS.contains(&weight) {
             return Err("The weights range from 0.0 to 10000.0".to_owned());

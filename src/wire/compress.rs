@@ -1,17 +1,19 @@
-//! Compression of what a node keeps on disk. Names repeat in all of it, so LZ4 saves most of the bytes for little CPU time.
+//! Compression of what a node keeps on disk. Names repeat in all of it, so LZ4 saves most of the bytes for little CPU
+//! time.
 //!
 //! A block is its original length (4 bytes, little endian), and the LZ4 block format.
 
 use lz4_flex::block;
 
-/// Compresses bytes into a block.
+/// Compresses bytes with LZ4, after their original length, for [`decompress`].
 pub fn compress(bytes: &[u8]) -> Vec<u8> {
     block::compress_prepend_size(bytes)
 }
 
-/// The original bytes of a block. None if it is invalid, or longer than `most` bytes. Only a checksum finds all damage.
-pub fn decompress(block: &[u8], most: usize) -> Option<Vec<u8>> {
-    let (length, compressed) = block::uncompressed_size(block).ok().filter(|(length, _)| *length <= most)?;
+/// Reverses [`compress`]. `None` if the block is invalid, or the result would exceed `max_bytes`. Blocks have no
+/// checksum, so some damage goes unnoticed.
+pub fn decompress(block: &[u8], max_bytes: usize) -> Option<Vec<u8>> {
+    let (length, compressed) = block::uncompressed_size(block).ok().filter(|(length, _)| *length <= max_bytes)?;
     block::decompress(compressed, length).ok().filter(|bytes| bytes.len() == length)
 }
 

@@ -32,7 +32,7 @@ pub enum ConfigRequest {
 }
 
 /// A config that a client listens to.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct ListenContext {
     /// The config.
     pub key: ConfigKey,
@@ -109,14 +109,16 @@ struct ListeningForm {
     md5: CompactString,
 }
 
-/// Reads the JSON `body` of a request about configs.
+/// Parses and validates the JSON `body` of a request about configs. An illegal config name fails a change as an invalid
+/// parameter, fails a query as "does not exist", and is skipped in a listen request.
 pub(super) fn decode(request: RequestType, body: &[u8]) -> Result<ConfigRequest, RequestError> {
     let form: ConfigForm =
         json::read(body).map_err(|_| RequestError::malformed())?.ok_or(RequestError::state(502, "Invalid request"))?;
     let key = || ConfigKey::new(&form.tenant, &form.group, &form.data_id).map_err(RequestError::param);
     Ok(match request {
         RequestType::ConfigPublish => {
-            let (key, addition) = (key()?, form.addition_map.0.unwrap_or_default());
+            let key = key()?;
+            let addition = form.addition_map.0.unwrap_or_default();
             let content = form.content.filter(|content| !content.is_empty());
             let content =
                 content.ok_or_else(|| RequestError::param("Param 'content' is illegal, it must not be empty."))?;
@@ -139,6 +141,8 @@ pub(super) fn decode(request: RequestType, body: &[u8]) -> Result<ConfigRequest,
 }
 
 impl AdditionForm {
+    /// Builds the config that a request publishes, with its attributes and its audience. Refuses `grayName`, which is
+    /// not supported.
     fn into_config(self, key: ConfigKey, content: &str) -> Result<Config, RequestError> {
         if !self.gray_name.is_empty() {
             return Err(RequestError::typed(501, "`grayName` is not supported. Use `betaIps` or `tag`."));
@@ -153,19 +157,20 @@ impl AdditionForm {
 }
 
 impl ListeningForm {
-    /// None if the name is illegal. Such a config never exists, and the client must still hear of the others.
+    /// Validates one entry of a listen request. `None` if the name is illegal: such a config never exists, and must not
+    /// fail the other entries.
     fn into_listening(self) -> Option<ListenContext> {
         let key = ConfigKey::new(&self.tenant, &self.group, &self.data_id).ok()?;
         Some(ListenContext { key, namespace: self.tenant, md5: self.md5 })
     }
 }
 
-/// The config does not exist. SDKs take every other code for a failure.
+/// The error for a config that does not exist. It must have code 300, because SDKs treat every other code as a failure.
 fn absent() -> RequestError {
     RequestError::typed(300, "config data not exist")
 }
 
-/// The answer to a query. None if the config does not exist.
+/// The response to a config query, or the error "config data not exist" for `None`.
 pub fn config(config: Option<&Config>) -> Result<Body, RequestError> {
     #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]
@@ -222,7 +227,8 @@ pub fn changed_configs<'a>(changed: impl Iterator<Item = &'a ListenContext>) -> 
     response::json(&ChangedConfigsBody { result_code: 200, error_code: 0, success: true, changed_configs })
 }
 
-/// Tells a listener that a config changed: `ConfigChangeNotifyRequest`. `namespace` is as the listener wrote it.
+/// Builds the `ConfigChangeNotifyRequest` that tells a listener to read a config again. It has no content. `namespace`
+/// must be spelled as the listener wrote it.
 pub fn notify_listener(request_id: u64, key: &ConfigKey, namespace: &str) -> Body {
     #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]

@@ -40,27 +40,29 @@ struct ErrorBody<'a> {
 }
 
 impl RequestError {
-    /// A state of the transport or the server: `resultCode` 500 and `code`.
+    /// An `ErrorResponse` about the state of the connection or the server, with `resultCode` 500 and `code` as
+    /// `errorCode`.
     pub fn state(code: i32, message: impl Into<Cow<'static, str>>) -> Self {
         Self { shape: ResponseShape::Error, result: 500, code, message: Some(message.into()) }
     }
 
-    /// What the real server throws: both codes are `code`.
+    /// An `ErrorResponse` as Nacos sends it when a handler throws: `resultCode` and `errorCode` are both `code`.
     pub fn thrown(code: i32, message: impl Into<Cow<'static, str>>) -> Self {
         Self { shape: ResponseShape::Error, result: code, code, message: Some(message.into()) }
     }
 
-    /// A refusal in the request's own response class.
+    /// A refusal in the request's own response class, with `resultCode` 500 and `code` as `errorCode`. SDKs hand it to
+    /// their caller instead of retrying.
     pub fn typed(code: i32, message: impl Into<Cow<'static, str>>) -> Self {
         Self { shape: ResponseShape::Typed, result: 500, code, message: Some(message.into()) }
     }
 
-    /// A parameter that breaks the rules of `check_param`.
+    /// The refusal, with code 400, of a parameter that fails validation.
     pub(crate) fn param(fault: impl std::fmt::Display) -> Self {
         Self::typed(400, format!("Param check invalid:{fault}"))
     }
 
-    /// A body that does not read.
+    /// The error for a body that cannot be parsed.
     pub(crate) fn malformed() -> Self {
         Self::state(502, "errCode: 101, errMsg: Nacos deserialize failed.  ")
     }
@@ -70,7 +72,8 @@ impl RequestError {
         super::response::json(&self.error_body())
     }
 
-    /// The JSON body in the class of a config. The Rust SDK cannot read one without these two keys.
+    /// The refusal as the JSON of a config response. Adds `lastModified` and `beta`, without which the Rust SDK cannot
+    /// read it.
     pub fn config_body(&self) -> Body {
         #[derive(Serialize)]
         struct ConfigBody<'a> {
@@ -83,7 +86,8 @@ impl RequestError {
         super::response::json(&ConfigBody { refusal: self.error_body(), last_modified: 0, beta: false })
     }
 
-    /// The JSON body in the class of a service list: the Python and Rust SDKs cannot read one without its two keys.
+    /// The refusal as the JSON of a service list response. Adds `count` and `serviceNames`, without which the Python
+    /// and Rust SDKs cannot read it.
     pub fn list_body(&self) -> Body {
         #[derive(Serialize)]
         struct ListBody<'a> {

@@ -41,7 +41,8 @@ struct FuzzyWatchForm {
     received_group_keys: Vec<CompactString>,
 }
 
-/// Reads the JSON `body` of a request.
+/// Parses the JSON `body` of a request to start or cancel a fuzzy watch. Fails for malformed JSON, a missing or unknown
+/// `watchType`, and a missing or overlong pattern. Illegal names among those that the client knows are skipped.
 pub(super) fn decode(resources: ResourceKind, body: &[u8]) -> Result<FuzzyWatchRequest, RequestError> {
     let form: FuzzyWatchForm =
         json::read(body).map_err(|_| RequestError::malformed())?.ok_or(RequestError::state(502, "Invalid request"))?;
@@ -61,8 +62,8 @@ pub(super) fn decode(resources: ResourceKind, body: &[u8]) -> Result<FuzzyWatchR
     Ok(FuzzyWatchRequest { pattern: Arc::new(NamePattern::new(resources, &text)), watch })
 }
 
-/// Reads `namespace@@group@@name` of a service, or `dataId+group+namespace` of a config. None if that is no legal name, so there
-/// is no such thing.
+/// Reads `namespace@@group@@name` of a service, or `dataId+group+namespace` of a config. None if that is no legal name,
+/// so there is no such thing.
 fn read_name(resources: ResourceKind, text: &str) -> Option<WatchedName> {
     if resources == ResourceKind::Configs {
         let (id, rest) = text.split_once('+')?;
@@ -107,8 +108,9 @@ impl NameChangeJson {
     }
 }
 
-/// Tells of names that exist. Without names it says that the client has heard of all. `batch` is the number of this message, and
-/// how many there are. Returns the type of the message, and its body.
+/// Builds the fuzzy watch push that lists existing `names`, for the `initial` synchronization or a later one. Without
+/// names it says that the initial synchronization is complete. The last argument is the number of this message and the
+/// number of all. Returns the class name and the body.
 pub fn notify_names(
     request_id: u64,
     pattern: &NamePattern,
@@ -150,7 +152,8 @@ pub fn notify_names(
     (class, response::json(&body))
 }
 
-/// Tells that a service or a config appeared or disappeared. Returns the type of the message, and its body.
+/// Builds the fuzzy watch push for a service or config that appeared (`exists`) or disappeared. Returns the class name
+/// and the body.
 pub fn notify_name_changed(request_id: u64, name: &WatchedName, exists: bool) -> (&'static str, Body) {
     #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]

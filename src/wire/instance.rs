@@ -47,7 +47,8 @@ impl Default for InstanceForm {
     }
 }
 
-/// Reads an instance in a list of another server.
+/// Reads one instance from the JSON list of another server, for an import. Without an id it gets the derived one.
+/// `None` if it is malformed, or has an illegal cluster, IP, port or id generator.
 pub fn decode_listed_instance(json: &serde_json::Value, service: &ServiceKey) -> Option<Instance> {
     let form = InstanceForm { service_name: CompactString::default(), ..InstanceForm::deserialize(json).ok()? };
     form.check_params().ok()?;
@@ -56,14 +57,15 @@ pub fn decode_listed_instance(json: &serde_json::Value, service: &ServiceKey) ->
 }
 
 impl InstanceForm {
-    /// The parameter check of Nacos, in its order.
+    /// Checks cluster, IP and port, in the same order as Nacos, so that clients get the same error.
     pub(super) fn check_params(&self) -> Result<(), RequestError> {
         check_param(ParamName::Cluster, &self.cluster_name).map_err(RequestError::param)?;
         check_param(ParamName::Ip, &self.ip).map_err(RequestError::param)?;
         check_port(self.port.into()).map_err(RequestError::param).map(drop)
     }
 
-    /// Completes the instance for `service`.
+    /// Converts the form to an instance of `service`, filling in the default cluster and the id. Fails only for an
+    /// invalid port or an unknown id generator: [`Self::check_params`] checks the names.
     pub(super) fn into_instance(self, service: &ServiceKey) -> Result<Instance, RequestError> {
         let port = check_port(self.port.into()).map_err(RequestError::param)?;
         let id = self.id()?;
@@ -78,7 +80,7 @@ impl InstanceForm {
             metadata: self.metadata,
             id,
         };
-        // A name of its own stands in the id instead of the service's; Nacos keeps this quirk and so do ids made by it.
+        // A quirk of Nacos: if the instance names a service itself, that name goes into its id.
         if instance.id == InstanceId::Derived && !self.service_name.trim().is_empty() {
             let (ip, port, cluster) = instance.address();
             instance.id = InstanceId::Given(format_compact!("{ip}#{port}#{cluster}#{}", self.service_name).into());
@@ -93,7 +95,8 @@ impl InstanceForm {
         Ok(instance)
     }
 
-    /// The same for what is not checked further: a single registration is refused for a blank cluster, but nobody is in one.
+    /// Converts the form to an instance, and also replaces a cluster of only white space by the default. For requests
+    /// that, unlike a single registration, do not refuse such a cluster.
     pub(super) fn into_lenient_instance(self, service: &ServiceKey) -> Result<Instance, RequestError> {
         let mut instance = self.into_instance(service)?;
         if instance.cluster.trim().is_empty() {
@@ -102,12 +105,14 @@ impl InstanceForm {
         Ok(instance)
     }
 
-    /// Where the instance is; nothing else of it need be legal to be taken back.
+    /// The IP and port for a deregistration. The other fields need not be legal for that.
     pub(super) fn into_address(self) -> Result<(CompactString, u16), RequestError> {
         let port = check_port(self.port.into()).map_err(RequestError::param)?;
         Ok((self.ip, port))
     }
 
+    /// The id that the client gave, or else the kind of generated id that the metadata asks for. Fails for an unknown
+    /// generator.
     fn id(&self) -> Result<InstanceId, RequestError> {
         if let Some(given) = self.instance_id.as_ref().filter(|id| !id.is_empty()) {
             return Ok(InstanceId::Given(given.clone().into()));
@@ -115,7 +120,8 @@ impl InstanceForm {
         InstanceId::generated(&self.metadata).map_err(|unknown| RequestError::thrown(500, unknown.to_string()))
     }
 
-    /// A batch is also checked for the service names inside its members, as in Nacos.
+    /// Fails if the instance's own field `serviceName` is illegal. As in Nacos, only the members of a batch get this
+    /// check.
     pub(super) fn check_service_name(&self) -> Result<(), RequestError> {
         check_param(ParamName::Service, &self.service_name).map_err(RequestError::param)
     }

@@ -66,6 +66,7 @@ impl<'de> Deserialize<'de> for Scalar<'de> {
 }
 
 impl Scalar<'_> {
+    /// Coerces the value to text, as Jackson does. `None` for null.
     fn into_text(self) -> Option<CompactString> {
         match self {
             Scalar::Null => None,
@@ -77,22 +78,23 @@ impl Scalar<'_> {
     }
 }
 
-/// A text; absent and null are `None`.
+/// Reads a text, also from a number or a boolean. Null is `None`. Fails for objects and arrays.
 pub(super) fn optional_text<'de, D: Deserializer<'de>>(from: D) -> Result<Option<CompactString>, D::Error> {
     Ok(Scalar::deserialize(from)?.into_text())
 }
 
-/// A text; absent and null are empty.
+/// Reads a text, also from a number or a boolean. Null is empty. Fails for objects and arrays.
 pub(super) fn text<'de, D: Deserializer<'de>>(from: D) -> Result<CompactString, D::Error> {
     Ok(optional_text(from)?.unwrap_or_default())
 }
 
-/// A boolean; null is false.
+/// Reads a boolean like [`optional_boolean`], but null is false.
 pub(super) fn boolean<'de, D: Deserializer<'de>>(from: D) -> Result<bool, D::Error> {
     Ok(optional_boolean(from)?.unwrap_or(false))
 }
 
-/// A boolean; absent and null are `None`.
+/// Reads a boolean, also from an integer (0 is false) or a text such as `"True"` (a blank one is false). Null is
+/// `None`. Fails for anything else.
 pub(super) fn optional_boolean<'de, D: Deserializer<'de>>(from: D) -> Result<Option<bool>, D::Error> {
     match Scalar::deserialize(from)? {
         Scalar::Null => Ok(None),
@@ -107,7 +109,8 @@ pub(super) fn optional_boolean<'de, D: Deserializer<'de>>(from: D) -> Result<Opt
     }
 }
 
-/// A 32-bit integer; null is 0 and a fraction is cut off.
+/// Reads a 32-bit integer, also from a text. Null and a blank text are 0, and the fraction of a JSON number is cut off.
+/// Fails for booleans, and for values out of range.
 pub(super) fn integer<'de, D: Deserializer<'de>>(from: D) -> Result<i32, D::Error> {
     let wide = match Scalar::deserialize(from)? {
         Scalar::Null => 0,
@@ -120,13 +123,13 @@ pub(super) fn integer<'de, D: Deserializer<'de>>(from: D) -> Result<i32, D::Erro
     i32::try_from(wide).map_err(|_| de::Error::custom("integer beyond 32 bits"))
 }
 
-/// A finite number; null is 0, what is not finite is 1 (Nacos 3 reads the text `NaN` so; its `Infinity` would come out as
-/// a text that Go and Rust clients cannot read).
+/// Reads a number, also from a text. Null and a blank text are 0. A value that is not finite becomes 1: Nacos 3 reads
+/// `NaN` so, and Go and Rust clients could not read `Infinity`.
 pub(super) fn number<'de, D: Deserializer<'de>>(from: D) -> Result<f64, D::Error> {
     Ok(optional_number(from)?.unwrap_or(0.0))
 }
 
-/// The same; absent and null are `None`.
+/// Reads a number, also from a text. Null is `None`, and a value that is not finite becomes 1.
 pub(super) fn optional_number<'de, D: Deserializer<'de>>(from: D) -> Result<Option<f64>, D::Error> {
     let value: f64 = match Scalar::deserialize(from)? {
         Scalar::Null => return Ok(None),
@@ -163,7 +166,8 @@ impl<'de> Visitor<'de> for MetadataVisitor {
     }
 }
 
-/// A map of texts; null is empty, a null value is as absent.
+/// Reads an object as metadata, converting numbers and booleans to texts. Null is empty, and null values are dropped.
+/// Fails for nested objects and arrays.
 pub(super) fn text_map<'de, D: Deserializer<'de>>(from: D) -> Result<Metadata, D::Error> {
     from.deserialize_any(MetadataVisitor)
 }
@@ -188,7 +192,8 @@ impl<T> Default for Object<T> {
     }
 }
 
-/// A list or null, of no more objects than a batch may have: an object of two bytes becomes an instance of a hundred.
+/// Reads a list of objects, or null. Accepts at most [`limits::BATCH`], because an empty object of two bytes becomes an
+/// instance of a hundred.
 pub(super) fn batch<'de, D, T>(from: D) -> Result<Option<Vec<Object<T>>>, D::Error>
 where
     D: Deserializer<'de>,
@@ -197,7 +202,7 @@ where
     from.deserialize_any(BatchVisitor(PhantomData))
 }
 
-/// A list of texts of the same length; null is empty, and so is each null in it.
+/// Reads a list of at most [`limits::BATCH`] texts. A null list is empty, and so is a null text.
 pub(super) fn texts<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<CompactString>, D::Error> {
     let list: Option<Vec<Scalar<'de>>> = from.deserialize_any(BatchVisitor(PhantomData))?;
     Ok(list.into_iter().flatten().map(|text| text.into_text().unwrap_or_default()).collect())
@@ -246,7 +251,8 @@ impl<'de, T: Deserialize<'de>> Visitor<'de> for ObjectVisitor<T> {
     }
 }
 
-/// Reads one object from the start of `bytes`. What follows it is ignored, as Jackson ignores it.
+/// Reads one JSON object from the start of `bytes`, or `None` for `null`. Fails for any other value. What follows is
+/// ignored, as Jackson ignores it.
 pub(super) fn read<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<Option<T>, serde_json::Error> {
     let mut from = serde_json::Deserializer::from_slice(bytes);
     Object::deserialize(&mut from).map(|object| object.0)

@@ -1,8 +1,16 @@
-//! Encoding and decoding, without I/O or state. Any input becomes a typed value or a [`RequestError`], and never a panic.
+//! Encoding and decoding, without I/O or state. Any input becomes a typed value or a [`RequestError`], and never a
+//! panic.
+//!
+//! Follow one registration over gRPC. Its protobuf envelope holds a class name and a JSON body. [`RequestType::of`]
+//! recognizes the name `InstanceRequest`. [`decode`] reads the body as leniently as Nacos does, checks the parameters,
+//! and returns a [`Request`]. When the engine has stored the instance, the client gets the body from [`registered`],
+//! and the other nodes get a message that [`peer::encode`] turns into a frame. For subscribers, [`encode_host`] writes
+//! the instance as JSON, [`notify_subscriber`] wraps the list in a push, and [`ack`] reads their answers.
 //!
 //! Start in `request.rs`.
 //!
-//! - Nacos gRPC payloads: `request.rs`, `response.rs`, `push.rs`, `config.rs`, `fuzzy_watch.rs`, and `error.rs` for refusals.
+//! - Nacos gRPC payloads: `request.rs`, `response.rs`, `push.rs`, `config.rs`, `fuzzy_watch.rs`, and `error.rs` for
+//!   refusals.
 //! - `service_info.rs` encodes instance lists, and `udp.rs` wraps them for UDP push. `json.rs` has Jackson's coercions.
 //! - `proto.rs` has the protobuf messages, which are generated from `proto/`.
 //! - `peer/` has the messages between nodes, and `raft.rs` the encoding of Raft entries.

@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Body, ServiceInfo, json, response};
 
-/// A list for a subscriber: `NotifySubscriberRequest` with that `requestId`. It has three parts. The second one is the hosts,
-/// which all subscribers share.
+/// Builds the `NotifySubscriberRequest` that pushes a list, as three parts to be concatenated. The middle one is the
+/// hosts, which all subscribers share without a copy.
 pub fn notify_subscriber(request_id: u64, info: &ServiceInfo<'_>) -> [Body; 3] {
     let mut head = Vec::with_capacity(96 + info.size_hint() - info.list.hosts.len());
     // `headers` must be there: the Rust SDK's push types require it.
@@ -18,13 +18,13 @@ pub fn notify_subscriber(request_id: u64, info: &ServiceInfo<'_>) -> [Body; 3] {
     [head.into(), info.list.hosts.clone(), Body::from_static(b"}}")]
 }
 
-/// A probe of a silent client: `ClientDetectionRequest`.
+/// Builds the `ClientDetectionRequest`, which asks a client to show that it is still alive.
 pub fn client_detection(request_id: u64) -> Body {
     Bytes::from(format!(r#"{{"headers":{{}},"requestId":"{request_id}","module":"internal"}}"#))
 }
 
-/// Tells a client to connect elsewhere: `ConnectResetRequest`, to `target` (host and main port) or to wherever it likes.
-/// `connection` is the receiving connection's own id and goes along with a target only, as in Nacos.
+/// Tells a client to connect elsewhere: `ConnectResetRequest`, to `target` (host and main port) or to wherever it
+/// likes. `connection` is the receiving connection's own id and goes along with a target only, as in Nacos.
 pub fn connect_reset(request_id: u64, target: Option<(&str, &str)>, connection: &str) -> Body {
     #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]
@@ -51,8 +51,8 @@ pub fn connect_reset(request_id: u64, target: Option<(&str, &str)>, connection: 
 #[derive(Serialize)]
 pub(super) struct Headers {}
 
-/// The answer to a set-up that negotiates: `SetupAckRequest` with our abilities (Nacos `ServerAbilities`). An ability is announced
-/// only when it works: a client that reads `false` falls back or refuses by itself, one that reads a wrong `true` fails.
+/// Builds the `SetupAckRequest` with this server's abilities (Nacos `ServerAbilities`), for a client that sent its own
+/// ability table. Unsupported abilities are listed as `false`, so that clients do not try them.
 pub fn setup_ack() -> Body {
     Body::from(concat!(
         r#"{"headers":{},"module":"internal","abilityTable":"#,
@@ -62,10 +62,10 @@ pub fn setup_ack() -> Body {
     ))
 }
 
-/// What a response on the stream says: the `requestId` it answers, if it names one that reads, and whether it succeeded.
+/// Reads a client's answer to a push: its `requestId`, if that is a number, and whether it succeeded.
 ///
-/// Success is `resultCode` 200 or none; `success` is not believed, Go sends `false` with code 200.
-/// None when the body does not read: such a message is ignored.
+/// Success means that `resultCode` is 200 or absent. The field `success` is ignored, because the Go SDK sends `false`
+/// with code 200. Returns `None` if the body cannot be parsed.
 pub fn ack(body: &[u8]) -> Option<(Option<u64>, bool)> {
     #[derive(Default, Deserialize)]
     #[serde(default, rename_all = "camelCase")]

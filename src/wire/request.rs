@@ -10,7 +10,7 @@ use crate::{
     json::{self, Object},
 };
 
-/// A request that reads and whose parameters are legal.
+/// A parsed request with validated parameters.
 #[derive(Debug)]
 pub enum Request {
     /// Keep the connection alive.
@@ -45,7 +45,7 @@ pub enum Request {
         group: ServiceKey,
         /// From 1.
         page: usize,
-        /// Names a page.
+        /// The number of names on a page.
         size: usize,
     },
     /// Read, change or listen to configs.
@@ -57,8 +57,8 @@ pub enum Request {
 }
 
 impl Request {
-    /// Refuses instances that are to be published with more than `most` bytes of metadata each.
-    pub fn check_metadata(&self, most: usize) -> Result<(), RequestError> {
+    /// Refuses instances that are to be published with more than `max_bytes` of metadata each.
+    pub fn check_metadata(&self, max_bytes: usize) -> Result<(), RequestError> {
         let instances = match self {
             Request::Instance(_, InstanceOperation::Register(instance))
             | Request::PersistentInstance(_, PersistentInstanceOperation::Register(instance)) => {
@@ -67,7 +67,7 @@ impl Request {
             Request::Batch(_, content) => content.instances(),
             _ => &[],
         };
-        instances.iter().try_for_each(|instance| instance.metadata.check_length(most)).map_err(RequestError::param)
+        instances.iter().try_for_each(|instance| instance.metadata.check_length(max_bytes)).map_err(RequestError::param)
     }
 }
 
@@ -84,9 +84,9 @@ pub enum InstanceOperation {
 /// What is to be done with a persistent instance.
 #[derive(Debug)]
 pub enum PersistentInstanceOperation {
-    /// It is this from now on, at its address.
+    /// Add the instance, or replace the one with its IP and port.
     Register(Box<Instance>),
-    /// There is none at an address any more.
+    /// Remove the instance with this IP and port.
     Deregister {
         /// An IP or a host name.
         ip: CompactString,
@@ -126,8 +126,9 @@ struct RequestForm {
     page_size: i32,
 }
 
-/// Reads the JSON `body` of a request of type `request`, in the order of checks of a Nacos server. Only what
-/// the operation uses is checked: a client whose instance became illegal can still take it back.
+/// Parses and validates the JSON `body` of a gRPC request. The checks run in the order of Nacos, so that clients get
+/// the same error. Only what the operation uses is checked, so an illegal instance can still be deregistered.
+/// Unsupported types give [`Request::NotImplemented`], not an error.
 pub fn decode(request: RequestType, body: &[u8]) -> Result<Request, RequestError> {
     if request.is_about_configs() {
         return config::decode(request, body).map(Request::Config);
@@ -152,14 +153,18 @@ pub fn decode(request: RequestType, body: &[u8]) -> Result<Request, RequestError
 }
 
 impl RequestForm {
+    /// The validated name of the service that the request is for.
     fn service(&self) -> Result<ServiceKey, RequestError> {
         ServiceKey::new(&self.namespace, &self.group_name, &self.service_name).map_err(RequestError::param)
     }
 
+    /// The field `type`, such as `registerInstance`. Fails if it is missing.
     fn operation(&self) -> Result<&str, RequestError> {
         self.operation.as_deref().ok_or(RequestError::thrown(500, "The request has no type"))
     }
 
+    /// Validates the registration or deregistration of one ephemeral instance. A deregistration is accepted even if its
+    /// instance is illegal.
     fn instance_request(self) -> Result<Request, RequestError> {
         let service = self.service()?;
         if !self.deregisters() {
@@ -182,7 +187,8 @@ impl RequestForm {
         Ok(Request::Instance(service, operation))
     }
 
-    /// Legality is not checked, as in Nacos: clients register persistent instances that no single registration would take.
+    /// Validates the registration or deregistration of a persistent instance. As in Nacos, it skips
+    /// [`Instance::check_legal`], because clients register persistent instances that would fail it.
     fn persistent_request(self) -> Result<Request, RequestError> {
         let service = self.service()?;
         if !self.deregisters() {
@@ -208,7 +214,8 @@ impl RequestForm {
         self.operation.as_deref() == Some("deregisterInstance")
     }
 
-    /// Nacos's parameter check of every instance a request carries.
+    /// Checks cluster, IP and port of each instance in the request, and in a batch also its service name. Fails for a
+    /// null member of a batch, but not for a request without instances.
     fn check_instances(&self) -> Result<(), RequestError> {
         if let Some(form) = &self.instance.0 {
             form.check_params()?;
@@ -221,6 +228,7 @@ impl RequestForm {
         Ok(())
     }
 
+    /// Validates the registration of a batch of ephemeral instances.
     fn batch_request(self) -> Result<Request, RequestError> {
         let service = self.service()?;
         self.check_instances()?;
@@ -236,6 +244,7 @@ impl RequestForm {
         Ok(Request::Batch(service, Published::Batch(instances?)))
     }
 
+    /// Validates the service and the clusters of a request to subscribe or unsubscribe.
     fn subscribe_request(self) -> Result<Request, RequestError> {
         let service = self.service()?;
         check_clusters(&self.clusters)?;
@@ -243,12 +252,15 @@ impl RequestForm {
         Ok(Request::Subscribe { service, clusters: self.clusters, subscribe: self.subscribe })
     }
 
+    /// Validates the service and the clusters of a query. The service name may be blank.
     fn query_request(self) -> Result<Request, RequestError> {
         let service = self.service()?;
         check_clusters(&self.cluster)?;
         Ok(Request::Query { service, clusters: self.cluster, healthy_only: self.healthy_only })
     }
 
+    /// Validates a request for a page of service names. A page number below 1 means the first page. Fails for a
+    /// negative page size, or an illegal namespace or group.
     fn list_request(self) -> Result<Request, RequestError> {
         let group = ServiceKey::new(&self.namespace, &self.group_name, "").map_err(RequestError::param)?;
         let size = usize::try_from(self.page_size)
@@ -257,6 +269,7 @@ impl RequestForm {
     }
 }
 
+/// Fails, with the error of Nacos, if the service name is blank.
 fn refuse_blank(service: &ServiceKey) -> Result<(), RequestError> {
     if service.name.trim().is_empty() {
         return Err(RequestError::thrown(500, "Param 'serviceName' is illegal, serviceName is blank"));
@@ -264,10 +277,12 @@ fn refuse_blank(service: &ServiceKey) -> Result<(), RequestError> {
     Ok(())
 }
 
+/// The error for a request that names an unknown operation.
 pub(super) fn unsupported(operation: &str) -> RequestError {
     RequestError::thrown(400, format!("Unsupported request type {operation}"))
 }
 
+/// Checks the length of a comma-separated list of clusters, and each name in it.
 fn check_clusters(list: &str) -> Result<(), RequestError> {
     ClusterFilter::check_length(list).map_err(RequestError::param)?;
     list.split(',').try_for_each(|cluster| check_param(ParamName::Cluster, cluster)).map_err(RequestError::param)

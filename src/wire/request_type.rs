@@ -37,8 +37,8 @@ pub enum RequestType {
     ClusterOnly(&'static str),
 }
 
-/// Types of clients that expect more than naming, each with the response class its SDK waits for. These are the classes of
-/// Java 3.3.0. After an `ErrorResponse` it would treat its connection as unhealthy.
+/// Types of clients that expect more than naming, each with the response class its SDK waits for. These are the classes
+/// of Java 3.3.0. After an `ErrorResponse` it would treat its connection as unhealthy.
 const NOT_IMPLEMENTED: [(&str, &str); 16] = [
     ("LockOperationRequest", "LockOperationResponse"),
     ("QueryMcpServerRequest", "QueryMcpServerResponse"),
@@ -86,14 +86,14 @@ impl RequestType {
         Self::ConfigBatchListen,
     ];
 
-    /// The type of that name; none for whatever no handler of a Nacos server exists for.
+    /// The request type with this class name. `None` if the name is unknown.
     pub fn of(name: &str) -> Option<Self> {
         let foreign = NOT_IMPLEMENTED.iter().map(|(request, response)| Self::NotImplemented(request, response));
         let cluster_only = CLUSTER_ONLY.iter().copied().map(Self::ClusterOnly);
         Self::SERVED.iter().copied().chain(foreign).chain(cluster_only).find(|kind| kind.name() == name)
     }
 
-    /// Whether it reads, changes or listens to configs.
+    /// Whether the request reads, changes or listens to configs. False for a fuzzy watch of configs.
     pub fn is_about_configs(self) -> bool {
         matches!(self, Self::ConfigQuery | Self::ConfigPublish | Self::ConfigRemove | Self::ConfigBatchListen)
     }
@@ -108,6 +108,7 @@ impl RequestType {
         self.classes().1
     }
 
+    /// The class names of the request and of its response.
     fn classes(self) -> (&'static str, &'static str) {
         match self {
             Self::ServerCheck => ("ServerCheckRequest", "ServerCheckResponse"),

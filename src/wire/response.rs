@@ -1,5 +1,5 @@
-//! The bodies of unary responses. Every body has `resultCode`, `errorCode` and `success`, and never a null: the Rust and
-//! Go SDKs need the keys, the Python SDK refuses nulls.
+//! The bodies of unary responses. Every body has `resultCode`, `errorCode` and `success`, and never a null: the Rust
+//! and Go SDKs need the keys, the Python SDK refuses nulls.
 
 use bytes::Bytes;
 use roster_model::ClientId;
@@ -15,7 +15,7 @@ pub(super) fn json<T: Serialize>(value: &T) -> Body {
     serde_json::to_vec(value).expect("own types have text keys and finite numbers").into()
 }
 
-/// Success without more: the answer to a health check.
+/// A plain success response, for example to a health check.
 pub fn done() -> Body {
     Bytes::from_static(br#"{"resultCode":200,"errorCode":0,"success":true}"#)
 }
@@ -35,7 +35,8 @@ pub fn batch_registered() -> Body {
     Bytes::from_static(br#"{"resultCode":200,"errorCode":0,"success":true,"type":"batchRegisterInstance"}"#)
 }
 
-/// The answer to a server check: the id of the transport it came on.
+/// The response to a `ServerCheckRequest`: tells the client the id of its connection, and that it may negotiate
+/// abilities.
 pub fn server_check(connection: &ClientId) -> Body {
     #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]
@@ -55,7 +56,8 @@ pub fn server_check(connection: &ClientId) -> Body {
     })
 }
 
-/// A page of service names with the count of all, or its length when it does not fit into a message of `limit` bytes.
+/// The response with one page of service `names`, and the `count` over all pages. If it does not fit into a gRPC
+/// message of `limit` bytes, fails with its length in bytes.
 pub fn service_list(count: usize, names: &[impl AsRef<str>], limit: usize) -> Result<Body, usize> {
     #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]
@@ -71,7 +73,8 @@ pub fn service_list(count: usize, names: &[impl AsRef<str>], limit: usize) -> Re
     if body.len() + ENVELOPE > limit { Err(body.len()) } else { Ok(body) }
 }
 
-/// The answer to a query (`message` absent) or to a subscription (`message` is `success`).
+/// The success response with the instance list of a service. `message` is `None` for a query, and `success` for a
+/// subscription. It is written without JSON escaping.
 pub fn service_view(info: &ServiceInfo<'_>, message: Option<&str>) -> Body {
     let mut out = Vec::with_capacity(96 + info.size_hint());
     out.extend_from_slice(br#"{"resultCode":200,"errorCode":0,"success":true,"#);

@@ -1,7 +1,7 @@
 //! The service list as clients read it (Nacos `ServiceInfo` and `Instance`).
 //!
-//! `hosts` is encoded once per view and selection and shared; names, the echoed clusters and the stamp are written around
-//! it for each reader. Datagrams hold the same members in another order.
+//! `hosts` is encoded once per view and selection and shared; names, the echoed clusters and the stamp are written
+//! around it for each reader. Datagrams hold the same members in another order.
 
 use bytes::Bytes;
 use compact_str::CompactString;
@@ -60,7 +60,7 @@ struct UdpPrefix<'a, N> {
     cache_millis: Millis,
 }
 
-/// What stands behind them.
+/// The fields after the hosts of a list in a datagram.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct UdpSuffix<'a> {
@@ -79,7 +79,7 @@ fn write_open(out: &mut Vec<u8>, head: &impl Serialize) {
     debug_assert_eq!(closing, Some(b'}'));
 }
 
-/// More bytes than stand around a list in a gRPC message, be it a push or an answer.
+/// An upper bound for the bytes around a list in a gRPC push or response.
 pub(super) const ENVELOPE: usize = 256;
 
 /// The most bytes of a list without its hosts and texts.
@@ -108,7 +108,7 @@ impl ServiceInfo<'_> {
         self.write(&self.service.name, out);
     }
 
-    /// Writes the object.
+    /// Writes the list as a JSON object, with `name` as the name of the service.
     fn write(&self, name: impl Serialize, out: &mut Vec<u8>) {
         self.write_head(name, out);
         out.extend_from_slice(&self.list.hosts);
@@ -132,8 +132,8 @@ impl ServiceInfo<'_> {
         out.extend_from_slice(br#","hosts":"#);
     }
 
-    /// The object alone as datagrams hold it: the grouped name and no group, and members in the order of Nacos, which
-    /// clients that search in texts may count on.
+    /// The list as JSON for a UDP push: with the grouped name and no group. The fields are in the order of Nacos,
+    /// because clients that search the text may rely on it.
     pub(super) fn to_udp_json(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(self.size_hint());
         let front = UdpPrefix {
@@ -158,14 +158,14 @@ impl ServiceInfo<'_> {
         out
     }
 
-    /// The object alone.
+    /// The list as a JSON object with the plain service name, without a response around it.
     pub fn to_json(&self) -> Bytes {
         let mut out = Vec::with_capacity(self.size_hint());
         self.write(&self.service.name, &mut out);
         out.into()
     }
 
-    /// The object alone with the grouped name, as clients of the HTTP API key it.
+    /// The list as a JSON object with the name `group@@service`, which HTTP clients use as their cache key.
     pub fn to_grouped_json(&self) -> Bytes {
         let mut out = Vec::with_capacity(self.size_hint());
         self.write(format_args!("{}", self.service.grouped()), &mut out);
@@ -198,16 +198,18 @@ pub struct HostJson<'a> {
 
 struct DisplayId<'a>(&'a Instance, &'a ServiceKey);
 
+/// Serializes the id of an instance as clients see it.
 fn display<S: Serializer>(id: &DisplayId<'_>, to: S) -> Result<S::Ok, S::Error> {
     to.collect_str(&id.0.display_id(id.1))
 }
 
+/// Serializes a service as `group@@name`.
 fn grouped<S: Serializer>(service: &&ServiceKey, to: S) -> Result<S::Ok, S::Error> {
     to.collect_str(&service.grouped())
 }
 
 impl<'a> HostJson<'a> {
-    /// An instance of `service`. `healthy` is what readers are told.
+    /// The JSON form of an instance of `service`. `healthy` is shown instead of the instance's own flag.
     pub fn new(service: &'a ServiceKey, instance: &'a Instance, healthy: bool, ephemeral: bool) -> Self {
         let beat = instance.heart_beat();
         Self {
@@ -229,13 +231,15 @@ impl<'a> HostJson<'a> {
     }
 }
 
-/// Appends one instance of `service` to an array under construction. `healthy` is what readers are told.
+/// Appends an instance of `service` as a JSON object, without a separator. `healthy` is written instead of the
+/// instance's own flag.
 pub fn encode_host(out: &mut Vec<u8>, service: &ServiceKey, instance: &Instance, healthy: bool, ephemeral: bool) {
     serde_json::to_writer(out, &HostJson::new(service, instance, healthy, ephemeral))
         .expect("own types have text keys and finite numbers");
 }
 
-/// Appends an instance that [`encode_host`] encoded as unhealthy, but says that it is healthy.
+/// Appends a copy of `host` with `healthy` set to true, for the protection threshold. Panics unless [`encode_host`]
+/// encoded it as unhealthy.
 pub fn append_as_healthy(out: &mut Vec<u8>, host: &[u8]) {
     // Quotes in texts are escaped, so the first match is the member.
     const UNHEALTHY: &[u8] = br#","healthy":false"#;

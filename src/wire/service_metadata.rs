@@ -44,7 +44,8 @@ pub enum HealthCheckerError {
 /// Types of selectors there are.
 pub const SELECTOR_TYPES: [&str; 2] = ["label", "none"];
 
-/// Reads a selector.
+/// Parses the JSON of a service's selector. Fails if it is malformed, if its `type` is not `none` or `label`, or if its
+/// label expression is invalid.
 pub fn decode_selector(text: &str) -> Result<Selector, SelectorError> {
     #[derive(Default, Deserialize)]
     #[serde(default)]
@@ -68,7 +69,8 @@ fn read<T: DeserializeOwned>(text: &str) -> serde_json::Result<T> {
     serde_json::from_value(serde_json::from_str(text)?)
 }
 
-/// The labels that `CONSUMER.label.x=PROVIDER.label.x & …` asks to be equal.
+/// The label names in an expression `CONSUMER.label.x=PROVIDER.label.x & …`. Fails unless each term has this form, with
+/// the same name on both sides.
 fn labels(expression: &str) -> Result<Vec<CompactString>, SelectorError> {
     let label = |term: &str| {
         let (consumer, provider) = term.split_once('=')?;
@@ -79,7 +81,7 @@ fn labels(expression: &str) -> Result<Vec<CompactString>, SelectorError> {
     expression.split('&').map(|term| label(term).ok_or(SelectorError::Expression)).collect()
 }
 
-/// A selector as it is written.
+/// Serializes a selector in the JSON format of Nacos.
 pub struct SelectorJson<'a>(pub &'a Selector);
 
 impl Serialize for SelectorJson<'_> {
@@ -103,7 +105,9 @@ impl Serialize for SelectorJson<'_> {
     }
 }
 
-/// Reads a health checker. A type that there is not means none, as in Nacos. The pace is not part of the Nacos protocol.
+/// Reads a health checker from JSON, with the timing of its probes, which is Roster's extension. A missing or unknown
+/// type switches checks off, as in Nacos. Fails for malformed JSON, an illegal path, header or timing, and for [`MASK`]
+/// in place of a secret.
 pub fn decode_checker(text: &str) -> Result<(HealthChecker, ProbePace), HealthCheckerError> {
     #[derive(Default, Deserialize)]
     #[serde(default, rename_all = "camelCase")]
@@ -127,7 +131,8 @@ pub fn decode_checker(text: &str) -> Result<(HealthChecker, ProbePace), HealthCh
         Some("TCP") => HealthChecker::Tcp,
         Some("HTTP") => {
             let code = form.expected_response_code.and_then(|code| code.parse().ok());
-            let (path, headers) = (form.path.unwrap_or_default(), form.headers.unwrap_or_default());
+            let path = form.path.unwrap_or_default();
+            let headers = form.headers.unwrap_or_default();
             HealthChecker::http(path, headers, code.unwrap_or(200))?
         }
         Some("MYSQL") => HealthChecker::Mysql { user: form.user, password: form.pwd, command: form.cmd },
@@ -164,7 +169,12 @@ impl Serialize for DurationText {
 
 impl<'de> Deserialize<'de> for DurationText {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        /// Enough for any interval. humantime 2.4.0 panics on some longer texts.
+        const MAX_BYTES: usize = 20;
         let text = CompactString::deserialize(from)?;
+        if text.len() > MAX_BYTES {
+            return Err(de::Error::custom("a duration is too long; write it like 500ms or 5s"));
+        }
         let duration = humantime::parse_duration(&text).map_err(|fault| {
             de::Error::custom(format_args!("`{text}` is not a duration such as 500ms or 5s: {fault}"))
         })?;
@@ -202,11 +212,12 @@ impl<'a> CheckerJson<'a> {
         Self { checker, pace, shows_secrets: false }
     }
 
-    /// Shows the secrets to an admin, whose tools write back what they read.
+    /// Shows the password and the headers unmasked if `is_admin`, because admins' tools write back what they read.
     pub fn with_secrets(self, is_admin: bool) -> Self {
         Self { shows_secrets: is_admin, ..self }
     }
 
+    /// The secret as it may be shown: [`MASK`], unless it is empty or the reader is an admin.
     fn masked(&self, secret: &'a str) -> &'a str {
         if self.shows_secrets || secret.is_empty() { secret } else { MASK }
     }
@@ -247,7 +258,7 @@ impl Serialize for CheckerJson<'_> {
     }
 }
 
-/// Labels as they are written.
+/// Serializes labels as a JSON object.
 pub struct MetadataJson<'a>(pub &'a Metadata);
 
 impl Serialize for MetadataJson<'_> {
@@ -259,6 +270,12 @@ impl Serialize for MetadataJson<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_text_of_a_duration_is_short() {
+        assert!(serde_json::from_str::<DurationText>(r#""23h 59m 59s 999ms""#).is_ok());
+        assert!(serde_json::from_str::<DurationText>(r#""1s 1s 1s 1s 1s 1s 1s 1s""#).is_err());
+    }
 
     fn rewritten(text: &str) -> Result<String, SelectorError> {
         decode_selector(text).map(|selector| serde_json::to_string(&SelectorJson(&selector)).expect("text keys"))

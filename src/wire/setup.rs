@@ -19,12 +19,13 @@ pub struct Setup {
 }
 
 impl Setup {
-    /// What listings show of the client.
+    /// The client's SDK version and its label `AppName`, truncated if they are long. The host is left empty.
     pub fn attributes(&self) -> Attributes {
         Attributes::new(&self.client_version, self.labels.get("AppName").unwrap_or_default())
     }
 
-    /// The tag that chooses gray releases of configs. May be empty.
+    /// The tag that selects gray releases of configs: the label `app_Vipserver-Tag`, or else `Vipserver-Tag`. Empty and
+    /// overlong values are skipped. Empty if there is none.
     pub fn tag(&self) -> &str {
         let mut tags = ["app_Vipserver-Tag", "Vipserver-Tag"].into_iter().filter_map(|label| self.labels.get(label));
         tags.find(|tag| (1..=limits::GROUP).contains(&tag.len())).unwrap_or_default()
@@ -48,7 +49,8 @@ struct AbilityForm {
     _abilities: std::collections::BTreeMap<String, bool>,
 }
 
-/// Reads a set-up. None when it does not read: it is then ignored, and the client may send a right one.
+/// Reads a `ConnectionSetupRequest`. `None` if it cannot be parsed; it is then ignored, and the client may send
+/// another.
 pub fn decode_setup(body: &[u8]) -> Option<Setup> {
     let form: SetupForm = json::read(body).ok()??;
     Some(Setup { client_version: form.client_version, labels: form.labels, negotiates: form.ability_table.0.is_some() })

@@ -24,9 +24,10 @@ pub struct DatagramTooLargeError {
     pub bytes: usize,
 }
 
-/// The datagram that pushes a list; its ack will name `number`.
+/// Builds the datagram that pushes a list, compressed with gzip from 1 KiB on. Fails if the list does not fit into one
+/// datagram.
 ///
-/// `number` must stay below 2^53: some clients read it as a floating-point number.
+/// The ack will name `number`. It must stay below 2^53, because some clients read it as a floating-point number.
 pub fn udp_push(number: u64, info: &ServiceInfo<'_>) -> Result<Bytes, DatagramTooLargeError> {
     #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]
@@ -50,13 +51,14 @@ pub fn udp_push(number: u64, info: &ServiceInfo<'_>) -> Result<Bytes, DatagramTo
     Ok(datagram.into())
 }
 
+/// Compresses a datagram with gzip.
 fn compressed(plain: &[u8]) -> Vec<u8> {
     let mut encoder = GzEncoder::new(Vec::with_capacity(plain.len() / 4), Compression::default());
     let written = encoder.write_all(plain).and_then(|()| encoder.finish());
     written.expect("writing to memory does not fail")
 }
 
-/// The number that an ack names. None for whatever else arrives, which is to be ignored.
+/// Reads the push number from a UDP ack. `None` for any other datagram, which the caller ignores.
 pub fn decode_udp_ack(datagram: &[u8]) -> Option<u64> {
     #[derive(Default, Deserialize)]
     #[serde(default, rename_all = "camelCase")]

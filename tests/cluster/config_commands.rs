@@ -36,7 +36,25 @@ async fn configs_are_managed_from_the_command_line() {
     run("remove a.yaml", true, &["removed"]).await;
     run("import all.zip", true, &["imported 1 configs", "skipped SHOP/b.json"]).await;
     run("get a.yaml", true, &["a: 2"]).await;
+    imports_a_dump(&cluster.nodes[0], dir.path()).await;
     keeps_attributes_with_their_versions(&cluster.nodes[0], dir.path()).await;
+}
+
+async fn imports_a_dump(node: &Node, dir: &Path) {
+    let run = async |words, succeeds, texts: &[&str]| expect(node, dir, words, succeeds, texts).await;
+    let dump = "insert into config_info(data_id, content, tenant_id) values ('订单.json', 'to do', 'shop.dev');\n";
+    fs::write(dir.join("whole.sql"), dump).expect("written");
+    fs::write(dir.join("cut.sql"), format!("{dump}insert into config_info values (")).expect("written");
+    run("import cut.sql", false, &["nothing was imported", "line 2"]).await;
+    run("import whole.sql --dry-run", true, &["create", "shop.dev:DEFAULT_GROUP:订单.json"]).await;
+    run("import whole.sql", true, &["imported 1 configs", "new namespace: shop.dev"]).await;
+    run("get 订单.json --namespace shop.dev", true, &["to do"]).await;
+}
+
+#[test]
+fn an_error_of_diff_has_another_exit_code_than_a_difference() {
+    let output = crate::support::roster().args(["config", "diff", "no-such-directory"]).output().expect("it starts");
+    assert_eq!(output.status.code(), Some(2));
 }
 
 async fn keeps_attributes_with_their_versions(node: &Node, dir: &Path) {

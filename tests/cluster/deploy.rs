@@ -1,4 +1,4 @@
-//! Checks the files in `deploy/` and `docs/deploying.md` against the program: metrics, labels, settings, ports and probes.
+//! Checks the files in `deploy/` and `docs/guides/` against the program: metrics, labels, settings, ports and probes.
 //!
 //! This needs only the program. `tests/deploy/check` checks the same files with other tools, and `tests/deploy/namespaces` runs the
 //! documented commands.
@@ -106,38 +106,10 @@ fn dashboard_expressions() -> Vec<String> {
 
 /// The labels of each metric. For histograms there is one entry for each of their series.
 fn labels() -> BTreeMap<String, BTreeSet<String>> {
-    let documented: BTreeMap<&str, &[&str]> = BTreeMap::from([
-        (names::DISCONNECTIONS, &["reason"][..]),
-        (names::LOSSES, &["lost", "subscribed"]),
-        (names::ORIGIN_STALE, &["origin"]),
-        (names::PUSHES, &["result"]),
-        (names::UDP_PUSHES, &["result"]),
-        (names::DNS_QUERIES, &["result"]),
-        (names::DNS_CUT, &["transport"]),
-        (names::REQUESTS, &["type", "result"]),
-        (names::HTTP_REQUESTS, &["operation", "generation", "status"]),
-        (names::CHANGES, &["change"]),
-        (names::EXPIRED, &["to"]),
-        (names::PROBES, &["result"]),
-        (names::PROBE_CHANGES, &["to"]),
-        (names::PEER_LINK, &["peer"]),
-        (names::PEER_MESSAGES, &["direction"]),
-        (names::PEER_BYTES, &["direction"]),
-        (names::PEER_DROPPED, &["reason"]),
-        (names::FORWARDS, &["result"]),
-        (names::PHASE, &["phase"]),
-        (names::MEMBERS, &["state"]),
-        (names::DISTRO_STATES, &["result"]),
-        (names::RAFT_PART, &["part"]),
-        (names::RAFT_PROBLEM, &["kind"]),
-        (names::RAFT_INDEX, &["up_to"]),
-        (names::RAFT_MEMBERS, &["votes"]),
-        (names::PROPOSALS, &["result"]),
-    ]);
     let owned = |labels: &[&str]| labels.iter().map(|label| (*label).to_owned()).collect::<BTreeSet<_>>();
     let mut all = BTreeMap::new();
-    for (name, kind, _) in names::ALL {
-        let own = owned(documented.get(name).copied().unwrap_or_default());
+    for &names::MetricDescription { name, kind, labels, .. } in names::ALL {
+        let own = owned(labels);
         if kind == names::MetricKind::Histogram {
             all.insert(format!("{name}_bucket"), owned(&["le"]));
             all.insert(format!("{name}_sum"), own.clone());
@@ -297,7 +269,7 @@ fn a_node_serves_every_path_that_the_files_use() {
     // The paths must work with any context path.
     let node = RunningNode::start(data.path(), &["--context-path", "/other"]);
     let mut paths = BTreeSet::from(["/metrics".to_owned()]);
-    for file in below("deploy").iter().chain([&root().join("docs/deploying.md")]) {
+    for file in below("deploy").iter().chain(&below("docs/guides")) {
         let text = fs::read_to_string(file).unwrap_or_default();
         let ends = |c: char| !(c.is_ascii_alphanumeric() || "/_-".contains(c));
         let found = text.match_indices("/v3/console/health/").map(|(at, _)| &text[at..]);
@@ -335,7 +307,7 @@ fn metrics_and_labels_are_found_in_expressions() {
 
 #[test]
 fn the_example_with_curl_succeeds_only_if_the_instance_is_drained() {
-    let page = text("docs/draining.md");
+    let page = text("docs/guides/drain.md");
     let example = page.split("```").find_map(|block| block.strip_prefix("sh\n")).expect("an example");
     let data = tempfile::tempdir().expect("a directory");
     let node = RunningNode::start(data.path(), &["--auth", "on", "--admin-password", "long-enough"]);

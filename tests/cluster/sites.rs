@@ -219,6 +219,15 @@ async fn all_protocols_get_the_reserve_in_one_step_and_return() {
     drop(local);
     assert_eq!(all_get([11, 12].into()).await, json!({"zone": "a", "roster.site": "west"}));
     assert!(raw.lists().iter().filter(|list| list.contains(&1)).count() <= 1, "an unused reserve causes no push");
+    let refusal = run(&east, "site unlink west", &[]).await.expect_err("callers depend on it");
+    assert!(refusal.contains(AGENT) && refusal.contains("(xDS) reads"), "{refusal}");
+    run(&east, &format!("site link west {} --services other:*:*", west.address), &[]).await.expect_err("the same");
+    for command in ["site status", "doctor", "service losses"] {
+        eventually(command, async || run(&east, command, &[]).await.unwrap_or_else(|said| said).contains("failover"))
+            .await;
+    }
+    eventually("a metric says so", async || metric(&east.metrics().await, "roster_failover_services", "west") == 1.0)
+        .await;
     let _local = provider(&east, [2]).await;
     assert_eq!(east.ports("orders").await, Some([11, 12].into()), "callers stay for the hold time");
     let explained = run(&east, "explain orders", &[]).await.expect("explains");
@@ -240,6 +249,10 @@ async fn all_protocols_get_the_reserve_in_one_step_and_return() {
     eventually("its instances are removed", async || metric(&east.metrics().await, "roster_instances", "") == 1.0)
         .await;
     assert!(site(&east, "status").await.contains("no site is linked"));
+    link(&east, &west.address, "--services other:*:*").await;
+    eventually("a link without services warns", async || site(&east, "status").await.contains("shows no instance"))
+        .await;
+    site(&east, "unlink west").await;
     for wrong in ["site unlink west", "site policy orders reserve:0", &format!("site link west {}", east.address)] {
         run(&east, wrong, &[]).await.expect_err(wrong);
     }

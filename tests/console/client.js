@@ -15,7 +15,7 @@ export class NacosClient {
     const client = new NacosClient();
     client.token = await node.token();
     client.socket = connectSocket(node.grpcPort, "127.0.0.1");
-    client.session = connect("http://127.0.0.1", { createConnection: () => client.socket }).on("error", () => {});
+    client.session = connect(`http://127.0.0.1:${node.grpcPort}`, { createConnection: () => client.socket }).on("error", () => {});
     const stream = client.open("/BiRequestStream/requestBiStream");
     stream.write(client.message("ConnectionSetupRequest", { clientVersion: "Nacos-Java-Client:v2.5.1", labels: { AppName: app } }));
     stream.on("data", (bytes) => {

@@ -15,7 +15,8 @@ export async function migrate(browser, program, pictures) {
     await (result ? page.getByText(result).waitFor() : section("nacos").waitFor({ state: "detached" }));
   };
   const start = async () => {
-    await node.ask("POST", "/roster/v1/migration/start", remote);
+    // The source is a Roster, which shows no password hashes. Its users would block the end.
+    await node.ask("POST", "/roster/v1/migration/start", { ...remote, skipUsers: true });
     await until(node, (nacos) => nacos.state === "following");
   };
   try {
@@ -28,7 +29,7 @@ export async function migrate(browser, program, pictures) {
       await page.getByRole("link", { name: "Origins" }).click();
       for (const name of ["nacos", "west"]) await section(name).getByText("up to date").waitFor();
       await section("south").locator(".notice").waitFor();
-      await press("Finish the migration", "remain on Nacos");
+      await press("Finish the migration", "finish is not safe now");
       for (const [size, viewport] of Object.entries({ phone: PHONE, desktop: DESKTOP })) {
         await page.setViewportSize(viewport);
         await inspect(page, join(pictures, `migration-${size}.png`), true);

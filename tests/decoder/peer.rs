@@ -73,8 +73,8 @@ pub fn samples() -> Vec<Vec<u8>> {
     let own = || ClientId::address("10.0.0.1", 80);
     let theirs = || ClientId::from("1700000000000_10.0.0.2_80");
     let version = Version { time: SteadyTime(HybridTime::at(EPOCH).0), heard: HybridTime::at(EPOCH), node: NodeId(3) };
-    let known = MemberGossip { address: "n3:1".into(), life: Some(incarnation(3)), told: true };
-    let heartbeat = |phase, regard| {
+    let known = MemberGossip { address: "n3:1".into(), incarnation: Some(incarnation(3)), is_relayed: true };
+    let heartbeat = |phase, receiver_state| {
         let (missed, lacks, known) = (vec![NodeId(3)], vec!["n3:1".into()], vec![known.clone()]);
         Message::Heartbeat(Heartbeat {
             time: EPOCH,
@@ -82,7 +82,7 @@ pub fn samples() -> Vec<Vec<u8>> {
             wall: EPOCH,
             phase,
             missed,
-            regard,
+            receiver_state,
             lacks,
             known,
             status_digest: 7,
@@ -161,7 +161,7 @@ pub fn contradictions(choices: &[u8]) -> Vec<u8> {
                 node: Some(node(writer)),
                 heard: number(choose(5)),
             }),
-            owner: Some(proto::Life { node: Some(node(owner)), since: u64::from(choose(2)) }),
+            owner: Some(proto::Incarnation { node: Some(node(owner)), since: u64::from(choose(2)) }),
             lease: [None, Some(0), Some(u64::MAX)][usize::from(choose(2))],
             publication: (choose(3) > 0).then_some(publication),
             ..Default::default()

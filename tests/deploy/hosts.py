@@ -17,7 +17,7 @@ DEPLOY = pathlib.Path(__file__).resolve().parents[2] / "deploy"
 # Directories that each machine has on its own.
 OWN = ["etc", "usr/local", "var/lib"]
 PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
-# The password of the first admin, for nodes, and the login with it, which docs/deploying.md sets in each shell.
+# The password of the first admin, for nodes, and the login with it, which docs/guides/deploy.md sets in each shell.
 ADMIN = {"ROSTER_ADMIN_PASSWORD": "change-me"}
 LOGIN = {"ROSTER_LOGIN": "nacos:change-me"}
 ENVIRONMENT = LOGIN | {"PATH": PATH, "HOME": "/root", "LANG": "C.UTF-8", "RUST_BACKTRACE": "0"}

@@ -1,18 +1,19 @@
-"""Runs all commands of docs/deploying.md in their order, on simulated machines."""
+"""Runs all commands of the deployment guides in their order, on simulated machines."""
 
 import pathlib
+import re
 import subprocess
 import sys
+import time
 
 import cache
 import page
-from hosts import DEPLOY, Failed, Network
+from hosts import Failed, Network
 
-PAGE = DEPLOY.parent / "docs/deploying.md"
 TOOLS = cache.HERE
 SUBNET = "192.0.2."
 NUMBERS = {"n1": 11, "n2": 12, "n3": 13, "n4": 14, "client": 100, "proxy": 10}
-# The commands of the page that set up a machine. They also run when a step replaces a machine.
+# The commands of deploy.md that set up a machine. They run when a step replaces a machine.
 SET_UP = """
 install -m 0755 roster /usr/local/bin/roster
 install -D -m 0644 deploy/systemd/roster.sysusers.conf /etc/sysusers.d/roster.conf
@@ -22,6 +23,32 @@ sed -i 's/^advertise = .*/advertise = "ADDRESS:8848"/' /etc/roster/roster.toml
 (umask 077 && echo 'ROSTER_PEER_SECRET=change-me' > /etc/roster/secret.env)
 install -D -m 0644 deploy/systemd/roster.service /etc/systemd/system/roster.service
 """
+# What `roster cluster status` shows for a healthy cluster: a leader, two other nodes that are up, and three voters.
+HEALTHY = [r"^persistent instances: .* leader 192", r"(?s) up .* up ", r"(^ \d+ +192\S+ .* yes.*\n){3}"]
+
+
+def repeat_until(host, script, patterns, seconds=120):
+    """Repeats a script until it succeeds and its output matches all patterns. Returns that output."""
+    deadline = time.monotonic() + seconds
+    while True:
+        try:
+            printed = host.sh(script)
+            if all(re.search(pattern, printed, re.M) for pattern in patterns):
+                return printed
+        except Failed as failure:
+            printed = str(failure)
+        if time.monotonic() > deadline:
+            raise Failed(f"{host.name} did not show {patterns} within {seconds} s but\n{printed}")
+        time.sleep(0.5)
+
+
+def run_block(host, block):
+    """Runs a block on one machine, and waits as the guide tells its reader to. Returns the output of the block."""
+    printed = repeat_until(host, block.text, block.eventually) if block.eventually else host.sh(block.text)
+    if block.waits:
+        node = f"{SUBNET}{NUMBERS['n1']}" if host.name == "client" else host.address
+        repeat_until(host, f"roster cluster status --server {node}:8848", HEALTHY)
+    return printed
 
 
 class Walk:
@@ -46,14 +73,14 @@ class Walk:
                 self.hosts[name].start("bash", "-euc", "cd /srv/roster\n" + block.text)
             return
         try:
-            printed = "".join(self.hosts[name].sh(block.text) for name in block.hosts)
+            printed = "".join(run_block(self.hosts[name], block) for name in block.hosts)
         except Failed as failure:
             logs = "".join(f"  {name}:\n{host.log()}" for name, host in self.hosts.items() if name not in block.hosts)
-            raise Failed(f"line {block.line}: {failure}\n{logs}") from None
+            raise Failed(f"{block.place}: {failure}\n{logs}") from None
         missing = [words for words in block.shows if words not in printed]
         if missing:
-            raise Failed(f"line {block.line} did not show {missing} but\n{printed}")
-        self.report("passed", f"line {block.line} on {' '.join(block.hosts)}")
+            raise Failed(f"{block.place} did not show {missing} but\n{printed}")
+        self.report("passed", f"{block.place} on {' '.join(block.hosts)}")
 
     def step(self, words):
         match words:
@@ -66,9 +93,8 @@ class Walk:
                 self.machine(name)
             case ["set", "up", *names]:
                 for name in names:
-                    if name != "n1":
-                        self.hosts.pop(name).lose()
-                        self.machine(name)
+                    self.hosts.pop(name).lose()
+                    self.machine(name)
                     self.hosts[name].sh(SET_UP.replace("ADDRESS", self.hosts[name].address))
             case ["copy", "certificates", "to", *names]:
                 self.copy_certificates(names)
@@ -77,6 +103,8 @@ class Walk:
                 client, to = self.hosts["client"], self.hosts[name]
                 client.sh(f"cp {file} {copy}")
                 to.sh(f"cp {copy} {file}")
+            case ["see", name, "stop"]:
+                repeat_until(self.hosts[name], "systemctl is-active roster || true", ["^inactive"])
             case ["watch", "lists"]:
                 self.begin_watch()
             case ["end", "of", "watch"]:
@@ -87,7 +115,7 @@ class Walk:
                 raise Failed(f"the page wants `{' '.join(words)}`, which nobody knows")
 
     def copy_certificates(self, names):
-        """Gives each machine its own files. This also installs the program, as everybody does who follows the short way."""
+        """Gives each machine its own files. This also installs the program, which tls.md takes for granted."""
         copies = self.network.dir / "certificates"
         self.hosts["client"].sh(f"cp -r roster-certs {copies}")
         for host in map(self.hosts.get, names):
@@ -144,15 +172,15 @@ class Walk:
 
 def run(roster, report):
     """Runs all blocks and steps."""
-    steps = page.steps(PAGE.read_text())
+    steps = [step for guide in page.GUIDES for step in page.steps(guide)]
     with Network(roster) as network:
         walk = Walk(network, report)
         for step in steps:
             if isinstance(step, page.Step):
                 walk.step(step.words)
-            elif step.needs_a_cluster:
+            elif step.syntax_only:
                 if subprocess.run(["bash", "-n"], input=step.text, text=True).returncode:
-                    raise Failed(f"line {step.line} is no shell")
-                report("skipped", f"line {step.line} needs a cluster; its syntax is right")
+                    raise Failed(f"{step.place} is no shell")
+                report("skipped", f"{step.place} cannot run here; its syntax is right")
             else:
                 walk.block(step)

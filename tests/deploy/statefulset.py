@@ -120,7 +120,7 @@ class StatefulSet:
         self.hosts.write_text("127.0.0.1 localhost\n")
         self.client = network.host("client", CLIENT)
         self.client.sh(f"install -m 0755 roster /usr/local/bin/roster; mount --bind {self.hosts} /etc/hosts")
-        # One certificate for all pods, as in docs/deploying.md.
+        # One certificate for all pods, as in docs/guides/kubernetes.md.
         self.certificates = network.dir / "certificates"
         self.client.sh(f"roster cert --dir {self.certificates} 'roster.registry,*.{self.service}'; rm {self.certificates}/ca.key")
         self.pods = {}

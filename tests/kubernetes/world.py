@@ -77,7 +77,7 @@ class World:
         self.install_chart()
         self.nodes = self.cluster(3, "registry")
 
-    def install_chart(self, namespace="registry", bridged="default,shop", write="true"):
+    def install_chart(self, namespace="registry", bridged="default=public+prod,shop", write="true"):
         values = f"replicas=0,bridge.writeSlices={write},bridge.namespaces={{{bridged}}}"
         output("helm", "-n", namespace, "upgrade", "--install", "roster", ROOT / "deploy/helm/roster", "--set", values)
 

@@ -151,7 +151,9 @@ class Rehearsal:
         self.move(self.roster, *CONSUMERS, JAVA, PYTHON)
         with self.watched():
             until("instances of the source", lambda: self.roster.status("imported", "held"), [0, 0])
-            self.roster.run("migrate", "finish")
+            # The source is a Roster, which shows no password hashes.
+            self.roster.run("migrate", "finish", refusal="--waive accounts")
+            self.roster.run("migrate", "finish", "--waive", "accounts")
             until("instances in the source", lambda: self.source.metric("roster_instances"), 0)
         logs = [path for path in self.stage.directory.rglob("stderr") if PASSWORD.encode() in path.read_bytes()]
         must_be("logs with the password", logs, [])

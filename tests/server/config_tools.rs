@@ -111,7 +111,6 @@ async fn a_bad_zip_imports_nothing() {
     let (target, long, fits) = (format!("{ADMIN}/import"), "x".repeat(1_001), "x".repeat(1_000));
     for (more, why) in [
         (&[("g/../b", "x")][..], "leads out"),
-        (&[("g/b", "")], "empty"),
         (&[("g/b", &long)], "1001 bytes"),
         (&[("g/b", &fits), ("g/c", &fits), ("g/d", &fits)], "all configs together"),
     ] {

@@ -31,6 +31,7 @@ mod overrides;
 mod pages;
 mod persistent;
 mod probes;
+mod quota;
 mod sdk;
 mod sdk_configs;
 mod search;

@@ -50,7 +50,7 @@ fn check_busy(hosts: usize, kind: Kind, faults: impl Fn(&mut Plan)) {
     });
 }
 
-/// Seed 912252 at 704.6 s. The restarted node said that the old registrations were replaced, and the node with the new ones was dead.
+/// The restarted node said that the old registrations were replaced, and the node with the new ones was dead.
 #[test]
 fn a_returning_node_hears_of_a_replacement_from_a_third_node() {
     check_busy(3, Kind::Eager, |plan| {
@@ -60,7 +60,7 @@ fn a_returning_node_hears_of_a_replacement_from_a_third_node() {
     });
 }
 
-/// Seed 912252 at 482.6 s. The hybrid clock of the paused node was behind, so the clients that moved to it looked older.
+/// The hybrid clock of the paused node was behind, so the clients that moved to it looked older.
 #[test]
 fn clients_move_to_a_node_whose_clock_stood_still() {
     check_busy(3, Kind::Eager, |plan| {
@@ -72,7 +72,7 @@ fn clients_move_to_a_node_whose_clock_stood_still() {
     });
 }
 
-/// Seed 912251 at 658.3 s. The paused node found its connections closed, and said so before the new registrations arrived.
+/// The paused node found its connections closed, and said so before the new registrations arrived.
 #[test]
 fn a_paused_node_finds_that_its_clients_have_moved() {
     check_busy(5, Kind::Eager, |plan| {
@@ -81,7 +81,7 @@ fn a_paused_node_finds_that_its_clients_have_moved() {
     });
 }
 
-/// Seed 912251 at 584.4 s. A restart moved the hybrid clocks of all nodes ahead, except that of the one that was cut off.
+/// A restart moved the hybrid clocks of all nodes ahead, except that of the one that was cut off.
 #[test]
 fn clients_move_to_a_node_that_missed_a_jump_of_the_clock() {
     check_busy(5, Kind::Eager, |plan| {
@@ -109,7 +109,7 @@ fn http_clients_write_on_both_sides_of_a_cut() {
     });
 }
 
-/// Seed 566 of this simulator. The second client was taken for the first one, which had lost its node.
+/// The second client was taken for the first one, which had lost its node.
 #[test]
 fn one_of_two_clients_with_the_same_address_deregisters() {
     check(3, &[Kind::Python, Kind::Go], |plan| {

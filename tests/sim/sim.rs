@@ -22,6 +22,7 @@ mod oracle;
 mod origins;
 mod plan;
 mod properties;
+mod regressions;
 mod run;
 mod scenarios;
 mod script;
@@ -88,21 +89,6 @@ fn sweep(plan: fn(u64) -> Plan, from: u64, count: u64) {
 #[test]
 fn seeds() {
     sweep(Plan::new, 1, FEW_SEEDS);
-}
-
-/// Seeds that once broke a promise. `docs/correctness.md` has the bugs.
-#[test]
-#[ignore = "a minute; run by make verify-all"]
-fn regressions() {
-    for seed in [
-        32603, 34509, 37280, 39063, 50070, 61632, 64055, 64541, 66328, 66959, 67845, 101998, 102142, 102416, 109234,
-        202880, 205205, 300224, 303320, 305889, 415734, 418323, 508411, 509682, 600194, 610333, 620457, 623672, 632500,
-        632939, 640662, 643432, 651622, 664426, 675845, 690323, 702166, 707701, 726753, 727143, 749955, 767491, 767838,
-        781657, 782784, 800176, 804282, 805886, 805934, 826524, 901931, 910572, 1004555, 1005842, 1014447, 1017029,
-        1100794, 1104778, 5801373, 5801454, 5810044, 927003826, 1228001075,
-    ] {
-        assert_eq!(run::run(&Plan::new(seed)).failure, None, "seed {seed}");
-    }
 }
 
 #[test]

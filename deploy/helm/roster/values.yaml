@@ -1,7 +1,7 @@
 # ../../kubernetes.yaml is generated from these defaults. After a change, run `tests/deploy/check --write`.
 
 # Number of nodes. Use an odd number. Additional nodes join by themselves. Before you reduce the number, let the last nodes
-# leave (docs/deploying.md).
+# leave (docs/guides/members.md).
 replicas: 3
 # Number of nodes that bootstrap the cluster together at the first start, or all if there are fewer. Do not change it later.
 initialMembers: 3
@@ -25,10 +25,11 @@ secret: ""
 # Name of a secret with the certificates. If empty, the name of the release and -certificates. The secret need not exist.
 certificates: ""
 
-# The bridge to Services with the label roster/bridge=true (docs/kubernetes.md).
+# The bridge to Services with the label roster/bridge=true (docs/guides/kubernetes-services.md).
 bridge:
   enabled: true
-  # If empty, the namespace of the release. ["*"] for all. Whoever may edit Services there can add instances to any service of Roster.
+  # If empty, the namespace of the release. ["*"] for all. Each reaches the namespace of Roster with its name, or those that it
+  # is mapped to, as in "pay=prod+test".
   namespaces: []
   # Lets Roster write the EndpointSlices of Services without a selector. The admin of a namespace cannot grant this.
   writeSlices: false

@@ -365,10 +365,17 @@ pub struct StateAnswer {
     pub hash: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct BridgesRequest {}
+pub struct BridgesRequest {
+    /// Whether to look for clients that use instances of origins.
+    #[prost(bool, tag = "1")]
+    pub callers: bool,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BridgesAnswer {
     /// A list of `BridgeReport` in MessagePack.
     #[prost(bytes = "bytes", tag = "1")]
     pub reports: ::prost::bytes::Bytes,
+    /// A list of `OriginCallers` in MessagePack.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub callers: ::prost::bytes::Bytes,
 }

@@ -34,7 +34,7 @@ pub struct Hello {
     #[prost(string, tag = "4")]
     pub address: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "5")]
-    pub life: ::core::option::Option<Life>,
+    pub incarnation: ::core::option::Option<Incarnation>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AuthorizeRequest {}
@@ -51,7 +51,7 @@ pub struct Node {
     pub low: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Life {
+pub struct Incarnation {
     #[prost(message, optional, tag = "1")]
     pub node: ::core::option::Option<Node>,
     #[prost(uint64, tag = "2")]
@@ -97,7 +97,7 @@ pub struct Heartbeat {
     #[prost(message, repeated, tag = "3")]
     pub missed: ::prost::alloc::vec::Vec<Node>,
     #[prost(enumeration = "MemberState", tag = "4")]
-    pub regard: i32,
+    pub receiver_state: i32,
     /// Main addresses of members that the sender has not heard from, and does not reach.
     #[prost(string, repeated, tag = "5")]
     pub lacks: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
@@ -124,10 +124,10 @@ pub struct MemberGossip {
     pub address: ::prost::alloc::string::String,
     /// Who serves there, as far as the sender knows; absent when nobody does.
     #[prost(message, optional, tag = "2")]
-    pub life: ::core::option::Option<Life>,
+    pub incarnation: ::core::option::Option<Incarnation>,
     /// Whether all that the sender knew of its clients was said before.
     #[prost(bool, tag = "3")]
-    pub told: bool,
+    pub is_relayed: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Sync {
@@ -256,7 +256,7 @@ pub struct PublicationState {
     pub version: ::core::option::Option<Version>,
     /// If the node has given the publication up after a pause, `since` is 2^63 plus the steady time at which the pause began.
     #[prost(message, optional, tag = "3")]
-    pub owner: ::core::option::Option<Life>,
+    pub owner: ::core::option::Option<Incarnation>,
     #[prost(uint64, optional, tag = "4")]
     pub lease: ::core::option::Option<u64>,
     #[prost(string, tag = "5")]

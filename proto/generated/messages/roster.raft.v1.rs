@@ -298,7 +298,7 @@ pub struct ProposeRequest {
     pub commands: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
     /// How long the caller waits, in milliseconds.
     #[prost(uint64, tag = "3")]
-    pub patience: u64,
+    pub timeout: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ProposeAnswer {
@@ -401,7 +401,7 @@ pub struct DownloadRequest {
 pub struct ChangeRequest {
     /// How long the caller waits, in milliseconds.
     #[prost(uint64, tag = "4")]
-    pub patience: u64,
+    pub timeout: u64,
     #[prost(oneof = "change_request::Change", tags = "1, 2, 3")]
     pub change: ::core::option::Option<change_request::Change>,
 }

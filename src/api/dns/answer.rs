@@ -30,6 +30,8 @@ const A_BYTES: usize = 16;
 const AAAA_BYTES: usize = 28;
 /// Times for secondary servers. There are none, but an SOA record needs such times.
 const HOUR: u32 = 3_600;
+/// The record type of OPT (RFC 6891).
+const OPT_TYPE: u8 = 41;
 
 /// The zone, as all its answers need it.
 #[derive(Clone, Debug)]
@@ -77,7 +79,8 @@ impl EncodedAnswer {
         answer
     }
 
-    /// The records of the wanted type for these instances, which are sorted by address. Without any, the answer is negative.
+    /// The records of the wanted type for these instances, which are sorted by address. Without any, the answer is
+    /// negative.
     pub(super) fn of(query: &DnsQuery<'_>, zone: &Zone, endpoints: &[DnsEndpoint]) -> Self {
         let is_wanted = |ip: &IpAddr| match query.rtype {
             Rtype::A => ip.is_ipv4(),
@@ -95,6 +98,7 @@ impl EncodedAnswer {
         if answer.ends.is_empty() { Self::negative(query, zone, Rcode::NOERROR) } else { answer }
     }
 
+    /// Appends the SOA record of the zone. Its owner name points to the zone's part of the queried name.
     fn push_soa(&mut self, query: &DnsQuery<'_>, zone: &Zone) {
         let apex = HEADER + query.name().len() - zone.name.len();
         let administrator = [b"\x0ahostmaster", zone.name.as_slice()].concat();
@@ -104,7 +108,8 @@ impl EncodedAnswer {
         push(&mut self.records, &pointer(apex), zone.ttl, &data);
     }
 
-    /// Adds a record for each item to the answer section, until the longest message is full.
+    /// Adds a record for each item to the answer section. Items that do not fit into the longest TCP message are left
+    /// out, and `is_cut` is set.
     fn push_all<T>(&mut self, query: &DnsQuery<'_>, items: &[T], write: impl Fn(&mut Vec<u8>, &T)) {
         for item in items {
             write(&mut self.records, item);
@@ -140,8 +145,8 @@ impl EncodedAnswer {
         }
     }
 
-    /// The name of a target that is too far behind for a pointer: its own label, and a pointer to the rest of the first target.
-    /// The first target is no host name, because those are last.
+    /// Encodes the name of an SRV target that lies beyond the reach of compression pointers: its own label, and a
+    /// pointer to the rest of the first target. The first target is no host name, because host names sort last.
     fn far_owner(&self, query: &DnsQuery<'_>, one: &DnsEndpoint, ip: IpAddr) -> Vec<u8> {
         let label = instance_label(ip, one.port);
         let first = usize::from(self.records[BEFORE_TARGET]);
@@ -149,13 +154,17 @@ impl EncodedAnswer {
         [&[label.len() as u8], label.as_bytes(), &parent].concat()
     }
 
-    /// Writes the answer to a query. Returns whether records of the answer section are missing.
-    pub(super) fn write(&self, query: &DnsQuery<'_>, dice: &mut Rng, out: &mut Vec<u8>) -> bool {
-        let room = query.most.saturating_sub(query.start());
+    /// Writes the whole response into `out`, cut to the size that the client accepts, with addresses shuffled to spread
+    /// the load. Returns whether records of the answer section were cut.
+    pub(super) fn write(&self, query: &DnsQuery<'_>, rng: &mut Rng, out: &mut Vec<u8>) -> bool {
+        let room = query.max_bytes.saturating_sub(query.start());
         let all = self.ends.last().copied().unwrap_or_default();
-        let (mut answers, mut end, mut additional) = (self.ends.len(), self.records.len(), self.additional);
+        let mut answers = self.ends.len();
+        let mut end = self.records.len();
+        let mut additional = self.additional;
         if end > room && additional > 0 {
-            (end, additional) = (all.into(), 0);
+            end = all.into();
+            additional = 0;
         }
         if end > room {
             answers = self.ends.partition_point(|end| usize::from(*end) <= room);
@@ -170,14 +179,16 @@ impl EncodedAnswer {
         let counts = [u16::from(!query.bytes.is_empty()), answers as u16, self.authority, with_opt];
         out.clear();
         out.extend_from_slice(header.as_slice());
-        counts.iter().for_each(|count| out.extend_from_slice(&count.to_be_bytes()));
+        for count in &counts {
+            out.extend_from_slice(&count.to_be_bytes());
+        }
         out.extend_from_slice(query.bytes);
         out.extend_from_slice(&self.records[..end]);
         // Only the order changes. If the answer is cut, the same addresses remain each time.
         let answered = &mut out[query.start()..];
         match query.rtype {
-            Rtype::A => shuffle::<A_BYTES>(answered, answers, dice),
-            Rtype::AAAA => shuffle::<AAAA_BYTES>(answered, answers, dice),
+            Rtype::A => shuffle::<A_BYTES>(answered, answers, rng),
+            Rtype::AAAA => shuffle::<AAAA_BYTES>(answered, answers, rng),
             _ => {}
         }
         push_opt(query, out);
@@ -190,10 +201,12 @@ impl EncodedAnswer {
     }
 }
 
+/// A name compression pointer to the offset `to` in the message (RFC 1035, 4.1.4).
 const fn pointer(to: usize) -> [u8; 2] {
     (0xC000 | to as u16).to_be_bytes()
 }
 
+/// Appends one resource record of class IN. `owner` is its encoded name.
 fn push<D: ComposeRecordData>(records: &mut Vec<u8>, owner: &[u8], ttl: u32, data: &D) {
     records.extend_from_slice(owner);
     let Ok(()) = data.rtype().compose(records);
@@ -202,6 +215,7 @@ fn push<D: ComposeRecordData>(records: &mut Vec<u8>, owner: &[u8], ttl: u32, dat
     let Ok(()) = data.compose_len_rdata(records);
 }
 
+/// Appends an A or AAAA record, by the version of the IP address.
 fn push_address(records: &mut Vec<u8>, owner: &[u8], ttl: u32, ip: IpAddr) {
     match ip {
         IpAddr::V4(ip) => push(records, owner, ttl, &A::new(ip)),
@@ -209,7 +223,7 @@ fn push_address(records: &mut Vec<u8>, owner: &[u8], ttl: u32, ip: IpAddr) {
     }
 }
 
-/// Answers a query with EDNS: the size that this node takes, and version 0.
+/// Appends the OPT record if the query used EDNS. It announces this node's UDP size limit and EDNS version 0.
 fn push_opt(query: &DnsQuery<'_>, out: &mut Vec<u8>) {
     if query.edns == Edns::None {
         return;
@@ -217,10 +231,10 @@ fn push_opt(query: &DnsQuery<'_>, out: &mut Vec<u8>) {
     let [high, low] = (UDP_BYTES as u16).to_be_bytes();
     // Together with the code in the header, 1 is BADVERS.
     let extended = u8::from(query.edns == Edns::Newer);
-    out.extend_from_slice(&[0, 0, 41, high, low, extended, 0, 0, 0, 0, 0]);
+    out.extend_from_slice(&[0, 0, OPT_TYPE, high, low, extended, 0, 0, 0, 0, 0]);
 }
 
-/// The name of an instance.
+/// The target of an instance's SRV record: its host name, or a name in the zone such as `10-0-0-1-8080.i.nacos`.
 fn target(one: &DnsEndpoint, zone: &Zone) -> Name<Vec<u8>> {
     let mut name = Vec::with_capacity(64);
     let mut push = |label: &str| {
@@ -228,7 +242,11 @@ fn target(one: &DnsEndpoint, zone: &Zone) -> Name<Vec<u8>> {
         name.extend_from_slice(label.as_bytes());
     };
     match &one.host {
-        EndpointHost::Name(host) => host.split('.').for_each(&mut push),
+        EndpointHost::Name(host) => {
+            for label in host.split('.') {
+                push(label);
+            }
+        }
         EndpointHost::Ip(ip) => {
             push(&instance_label(*ip, one.port));
             push(INSTANCE);
@@ -240,8 +258,8 @@ fn target(one: &DnsEndpoint, zone: &Zone) -> Name<Vec<u8>> {
 }
 
 /// Puts the first `count` records in a random order. Each takes `BYTES`.
-fn shuffle<const BYTES: usize>(records: &mut [u8], count: usize, dice: &mut Rng) {
+fn shuffle<const BYTES: usize>(records: &mut [u8], count: usize, rng: &mut Rng) {
     if let Some(some) = records.as_chunks_mut::<BYTES>().0.get_mut(..count) {
-        dice.shuffle(some);
+        rng.shuffle(some);
     }
 }

@@ -10,16 +10,16 @@ pub(super) struct NameCache<T> {
     /// The memory of the newer half.
     bytes: usize,
     /// The most memory of each half.
-    most: usize,
+    max_bytes: usize,
 }
 
 impl<T> NameCache<T> {
     /// A cache of `budget` bytes.
     pub(super) fn new(budget: usize) -> Self {
-        Self { newer: HashMap::new(), older: HashMap::new(), bytes: 0, most: budget / 2 }
+        Self { newer: HashMap::new(), older: HashMap::new(), bytes: 0, max_bytes: budget / 2 }
     }
 
-    /// Finds a value. `bytes` returns the memory that it takes.
+    /// Finds a value, and moves it into the newer generation so that it stays. `bytes` returns the value's memory size.
     pub(super) fn get(&mut self, name: &[u8], bytes: impl FnOnce(&T) -> usize) -> Option<Arc<T>> {
         if let Some(found) = self.newer.get(name) {
             return Some(found.clone());
@@ -30,14 +30,15 @@ impl<T> NameCache<T> {
         Some(found)
     }
 
-    /// Keeps a value that takes `bytes` bytes, unless it is too large.
+    /// Caches a value that takes `bytes` bytes, unless it exceeds half of the budget. If the newer generation is full,
+    /// it first replaces the older one, whose entries are evicted.
     pub(super) fn insert(&mut self, name: Box<[u8]>, value: Arc<T>, bytes: usize) {
         let bytes = bytes + name.len();
-        if bytes > self.most {
+        if bytes > self.max_bytes {
             return;
         }
         self.older.remove(&name);
-        if self.bytes + bytes > self.most {
+        if self.bytes + bytes > self.max_bytes {
             self.older = mem::take(&mut self.newer);
             self.bytes = 0;
         }

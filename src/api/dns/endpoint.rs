@@ -4,8 +4,8 @@ use std::net::{IpAddr, SocketAddr};
 
 use roster_engine::registry::ServiceView;
 
-/// The weight of an instance is multiplied by this. HAProxy divides it by the same number, so with less it would not see any
-/// difference between small weights.
+/// The weight of an instance is multiplied by this. HAProxy divides it by the same number, so with less it would not
+/// see any difference between small weights.
 const SCALE: f64 = 256.0;
 /// Above this weight the scaled one would be too large. Then all weights of the service become smaller.
 const LARGEST: f64 = 255.0;
@@ -28,6 +28,7 @@ pub(super) struct DnsEndpoint {
 }
 
 impl EndpointHost {
+    /// Parses the address of an instance. `None` if it is neither an IP address nor a legal host name.
     fn of(address: &str) -> Option<Self> {
         match address.parse() {
             Ok(ip) => Some(Self::Ip(ip)),
@@ -44,7 +45,7 @@ impl EndpointHost {
 }
 
 impl DnsEndpoint {
-    /// An instance whose weight does not matter.
+    /// The endpoint at an address, with weight 1, for answers about a single instance.
     pub(super) fn at(address: SocketAddr) -> Self {
         Self { host: EndpointHost::Ip(address.ip()), port: address.port(), weight: 1 }
     }
@@ -57,8 +58,9 @@ fn is_host_name(name: &str) -> bool {
     name.len() <= 253 && name.split('.').all(is_label)
 }
 
-/// The instances of a service that can take requests, by address and port. Two instances with the same address and port are one
-/// here, because many consumers would send it twice the requests.
+/// The callable instances of a service, or of one `cluster`, sorted by address and port, with weights scaled for SRV
+/// records. Illegal host names are left out. Of instances with the same address and port only the heaviest stays,
+/// because many consumers would send that address twice the requests.
 pub(super) fn endpoints(view: &ServiceView, cluster: Option<&str>) -> Vec<DnsEndpoint> {
     let callable = view.callable();
     let wanted = callable.iter().filter(|one| cluster.is_none_or(|cluster| cluster.eq_ignore_ascii_case(&one.cluster)));

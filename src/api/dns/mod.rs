@@ -1,7 +1,7 @@
 //! Answers DNS queries about services, over UDP and TCP on a port of its own.
 //!
-//! `name.rs` says which names there are. `resolver.rs` finds the service of a query and caches the encoded answers, without
-//! sockets. `docs/discovery.md` describes all this for users, and what their programs do with it.
+//! `name.rs` says which names there are. `resolver.rs` finds the service of a query and caches the encoded answers,
+//! without sockets. `docs/guides/xds-dns.md` describes all this for users, and what their programs do with it.
 
 mod answer;
 mod cache;
@@ -102,7 +102,8 @@ pub struct Dns {
 }
 
 impl Dns {
-    /// Opens the sockets. The second value answers queries until `stop` completes, first with SERVFAIL.
+    /// Opens the sockets. The returned future answers queries until `stop` completes. Queries for services get SERVFAIL
+    /// until [`Dns::begin`] is called.
     pub fn open<S: Future<Output = ()>>(
         host: IpAddr,
         settings: &DnsSettings,
@@ -110,12 +111,14 @@ impl Dns {
         stop: S,
     ) -> io::Result<(Self, impl Future<Output = ()> + use<S>)> {
         let (tcp, udp) = listen(SocketAddr::new(host, settings.port))?;
-        let (address, responder) = (tcp.local_addr()?, Arc::new(Responder::new(settings, runtime)));
+        let address = tcp.local_addr()?;
+        let responder = Arc::new(Responder::new(settings, runtime));
         let serving = serve(tcp, udp, responder.clone(), stop);
         Ok((Self { address, responder }, serving))
     }
 
-    /// The node knows its services, so queries get real answers from now on. Returns the address of both sockets.
+    /// Stops answering SERVFAIL for services. Call it once the node has loaded its persistent instances. Returns the
+    /// address on which UDP and TCP listen.
     pub fn begin(&self) -> SocketAddr {
         self.responder.has_begun.store(true, Ordering::Release);
         tracing::info!(address = %self.address, "answers DNS queries");
@@ -123,8 +126,11 @@ impl Dns {
     }
 }
 
+/// Answers queries on all sockets until `stop` completes or the task of a socket ends. Passes on its panic.
 async fn serve(tcp: TcpListener, udp: Vec<UdpSocket>, responder: Arc<Responder>, stop: impl Future<Output = ()>) {
-    let (ended, mut sockets, mut listener) = (CancellationToken::new(), JoinSet::new(), JoinSet::new());
+    let ended = CancellationToken::new();
+    let mut sockets = JoinSet::new();
+    let mut listener = JoinSet::new();
     for socket in udp {
         sockets.spawn(socket.serve(responder.clone(), ended.clone()));
     }
@@ -185,22 +191,24 @@ impl Responder {
         }
     }
 
-    fn moment(&self) -> ResolveContext<'_> {
+    /// Captures the node's reader, phase and time for resolving queries. The phase is `Loading` until [`Dns::begin`].
+    fn context(&self) -> ResolveContext<'_> {
         let has_begun = self.has_begun.load(Ordering::Acquire);
         let phase = if has_begun { self.runtime.cluster().phase } else { Phase::Loading };
         ResolveContext { reader: self.runtime.reader(), phase, now: self.runtime.clock().tick() }
     }
 
-    /// Writes the answer to a message into `out`. Returns false if it needs none.
+    /// Writes the answer to a DNS message into `out`, and counts it in the metrics. False if nothing must be sent,
+    /// because the message lacks a header or is itself a response.
     fn answer(
         &self,
-        moment: ResolveContext<'_>,
+        context: ResolveContext<'_>,
         message: &[u8],
         transport: DnsTransport,
-        dice: &mut Rng,
+        rng: &mut Rng,
         out: &mut Vec<u8>,
     ) -> bool {
-        let Some((outcome, is_cut)) = self.answers.answer(moment, message, transport, dice, out) else { return false };
+        let Some((outcome, is_cut)) = self.answers.answer(context, message, transport, rng, out) else { return false };
         self.outcomes[outcome as usize].increment(1);
         if is_cut {
             self.cut[transport as usize].increment(1);

@@ -59,7 +59,7 @@ pub(super) struct ServiceLookup {
 }
 
 impl QueryTarget {
-    /// Reads the labels of a name without those of the zone.
+    /// Parses what a name asks for. `labels` are the labels in front of the zone.
     pub(super) fn of(labels: &[&[u8]]) -> Self {
         let text: Option<Vec<&str>> = labels.iter().map(|label| str::from_utf8(label).ok()).collect();
         match text {
@@ -69,6 +69,7 @@ impl QueryTarget {
         }
     }
 
+    /// Parses labels as the name of an instance, or else as the long or the short form of a service name.
     fn of_text(labels: &[&str]) -> Self {
         match labels {
             [] => Self::Parent,
@@ -79,7 +80,8 @@ impl QueryTarget {
     }
 }
 
-/// Takes `VALUE.KEY` from the end of a name.
+/// Splits the labels `VALUE.KEY` off the end of a name. Returns the rest and the value, or all labels and `None` if
+/// they do not end with a value and `key`.
 fn take<'a, 'b>(labels: &'b [&'a str], key: &str) -> (&'b [&'a str], Option<&'a str>) {
     match labels {
         [rest @ .., value, last] if *last == key => (rest, Some(value)),
@@ -87,10 +89,18 @@ fn take<'a, 'b>(labels: &'b [&'a str], key: &str) -> (&'b [&'a str], Option<&'a 
     }
 }
 
-/// Reads a name that says where the name of the service ends. Returns `None` if this one does not.
+/// Parses a name with `service`, `any` or a protocol after the service, such as `orders.service.pay.group`. `None` if
+/// the name does not have this form.
 fn long_form(labels: &[&str]) -> Option<QueryTarget> {
     let is_end = |label: &&str| [SERVICE, ANY].contains(label) || PROTOCOLS.contains(label);
-    let (rest, namespace) = take(labels, NAMESPACE);
+    let (rest, namespace) = match labels {
+        // A namespace may contain dots. Its last label may be any word.
+        [before @ .., _, last] if *last == NAMESPACE => {
+            let end = before.iter().rposition(|label| is_end(label) || [CLUSTER, GROUP].contains(label))?;
+            (&labels[..=end], Some(labels[end + 1..labels.len() - 1].join(".")))
+        }
+        _ => (labels, None),
+    };
     let (rest, group) = match rest {
         // The name of a group may contain dots, too.
         [before @ .., last] if *last == GROUP => {
@@ -113,7 +123,7 @@ fn long_form(labels: &[&str]) -> Option<QueryTarget> {
         return if labels.len() == 1 { None } else { Some(QueryTarget::Parent) };
     }
     let (group, name) = grouped(group, name);
-    let [namespace, cluster] = [namespace, cluster].map(|value| value.map(str::to_owned));
+    let cluster = cluster.map(str::to_owned);
     Some(QueryTarget::Service(ServiceLookup {
         name,
         group,
@@ -124,14 +134,15 @@ fn long_form(labels: &[&str]) -> Option<QueryTarget> {
     }))
 }
 
-/// Reads the short forms of Nacos.
+/// Parses the short forms `orders`, `orders.pay` and `pay@@orders`, where `pay` is the group.
 fn short_form(labels: &[&str]) -> QueryTarget {
     let parents = [SERVICE, ANY, INSTANCE, NAMESPACE, GROUP, CLUSTER].into_iter().chain(PROTOCOLS);
     let is_parent = parents.into_iter().any(|parent| labels.last() == Some(&parent));
     let all = labels.join(".");
     let wanted = match labels {
         [name @ .., group] if !name.is_empty() && !all.contains(GROUPED) => {
-            let (name, group) = (name.join("."), Some((*group).to_owned()));
+            let name = name.join(".");
+            let group = Some((*group).to_owned());
             ServiceLookup { name, group, otherwise: Some(all), is_parent, ..ServiceLookup::default() }
         }
         _ => {
@@ -142,7 +153,7 @@ fn short_form(labels: &[&str]) -> QueryTarget {
     QueryTarget::Service(wanted)
 }
 
-/// Splits `GROUP@@NAME`.
+/// Returns the group and the service name. A `name` of the form `GROUP@@NAME` is split, and overrides `group`.
 fn grouped(group: Option<String>, name: String) -> (Option<String>, String) {
     match name.split_once(GROUPED) {
         Some((group, name)) => (Some(group.to_owned()), name.to_owned()),
@@ -164,7 +175,7 @@ pub(super) fn instance_label(ip: IpAddr, port: u16) -> String {
     label
 }
 
-/// Reads what [`instance_label`] writes. Each instance has one name only.
+/// Parses a label that [`instance_label`] wrote. Other spellings give `None`, so each instance has only one name.
 fn instance(label: &str) -> Option<SocketAddr> {
     let (ip, port) = label.rsplit_once('-')?;
     let ip: IpAddr = match u128::from_str_radix(ip, 16) {

@@ -47,13 +47,14 @@ pub(super) struct DnsQuery<'a> {
     pub(super) rtype: Rtype,
     pub(super) edns: Edns,
     /// The size of the largest answer, without the OPT record.
-    pub(super) most: usize,
-    /// Why this is an error, if it is one.
+    pub(super) max_bytes: usize,
+    /// The error code to answer with. `None` for a valid query.
     pub(super) fault: Option<Rcode>,
 }
 
 impl<'a> DnsQuery<'a> {
-    /// Reads a message. `None` if it needs no answer.
+    /// Parses a message. An invalid query gets a `fault`. `None` if the message must not be answered: it is too short
+    /// for a header, or is itself a response.
     pub(super) fn read(bytes: &'a [u8], transport: DnsTransport) -> Option<Self> {
         let message = Message::from_slice(bytes).ok()?;
         let header = message.header();
@@ -66,7 +67,7 @@ impl<'a> DnsQuery<'a> {
             bytes: &[],
             rtype: Rtype::ANY,
             edns: Edns::None,
-            most: PLAIN_BYTES,
+            max_bytes: PLAIN_BYTES,
             fault: Some(Rcode::FORMERR),
         };
         if header.opcode() != Opcode::QUERY {
@@ -74,7 +75,8 @@ impl<'a> DnsQuery<'a> {
         }
         let Ok(asked) = message.sole_question() else { return Some(query) };
         let end = HEADER + usize::from(asked.qname().compose_len()) + 4;
-        // The answer repeats the bytes of the name. In domain 0.12.3 a name that is only a pointer does not count as compressed.
+        // The answer repeats the bytes of the name. In domain 0.12.3 a name that is only a pointer does not count as
+        // compressed.
         let is_in_place = asked.qname().as_flat_slice().is_some_and(|name| bytes[HEADER..].starts_with(name));
         if !is_in_place || end > bytes.len() {
             return Some(query);
@@ -89,12 +91,12 @@ impl<'a> DnsQuery<'a> {
             Some(opt) if opt.version() == 0 => Edns::Version0,
             Some(_) => Edns::Newer,
         };
-        query.most = match transport {
+        query.max_bytes = match transport {
             DnsTransport::Udp => size.clamp(PLAIN_BYTES, UDP_BYTES),
             DnsTransport::Tcp => TCP_BYTES,
         };
         if query.edns != Edns::None {
-            query.most -= OPT;
+            query.max_bytes -= OPT;
         }
         Some(query)
     }
@@ -104,7 +106,7 @@ impl<'a> DnsQuery<'a> {
         &self.bytes[..self.bytes.len().saturating_sub(4)]
     }
 
-    /// Where the records of the answer begin.
+    /// The byte offset in the response at which its records begin, after the header and the repeated question.
     pub(super) fn start(&self) -> usize {
         HEADER + self.bytes.len()
     }
@@ -128,10 +130,11 @@ pub(super) struct LowercaseName {
 }
 
 impl LowercaseName {
-    /// The name of a query.
+    /// Copies the queried name in lower case, as the key for the cache.
     pub(super) fn of(query: &DnsQuery<'_>) -> Self {
         // A name that can be read is never longer than NAME.
-        let (name, mut bytes) = (query.name(), [0; NAME]);
+        let name = query.name();
+        let mut bytes = [0; NAME];
         let length = name.len();
         bytes[..length].copy_from_slice(name);
         // The lengths of labels are below 64, so they are no letters.
@@ -145,7 +148,8 @@ impl LowercaseName {
 
     /// The labels in front of a zone. `None` if the name is not in the zone.
     pub(super) fn labels_in(&self, zone: &[u8]) -> Option<Vec<&[u8]>> {
-        let (mut rest, mut labels) = (self.as_bytes(), Vec::new());
+        let mut rest = self.as_bytes();
+        let mut labels = Vec::new();
         while rest != zone {
             let length = usize::from(*rest.first()?);
             // The root is the last label.

@@ -13,21 +13,21 @@ use roster_model::Tick;
 use roster_runtime::Source;
 
 /// Slots in the table. It takes 512 KiB.
-const PLACES: usize = 64 * 1024;
+const SLOTS: usize = 64 * 1024;
 
 pub(super) struct SourceRateLimit {
-    most: u32,
+    limit: u32,
     /// The second in the upper half, and the queries in that second in the lower half.
     counts: Vec<AtomicU64>,
     hasher: RandomState,
 }
 
 impl SourceRateLimit {
-    /// Allows `most` queries in a second, or any number.
-    pub(super) fn new(most: Option<u32>) -> Self {
-        let places = if most.is_some() { PLACES } else { 0 };
-        let counts = std::iter::repeat_with(AtomicU64::default).take(places).collect();
-        Self { most: most.unwrap_or_default(), counts, hasher: RandomState::new() }
+    /// Allows each source `limit` queries in a second. `None` means no limit.
+    pub(super) fn new(limit: Option<u32>) -> Self {
+        let slots = if limit.is_some() { SLOTS } else { 0 };
+        let counts = std::iter::repeat_with(AtomicU64::default).take(slots).collect();
+        Self { limit: limit.unwrap_or_default(), counts, hasher: RandomState::new() }
     }
 
     /// Counts a query, and returns whether it may be answered.
@@ -35,12 +35,12 @@ impl SourceRateLimit {
         if self.counts.is_empty() {
             return true;
         }
-        let place = &self.counts[self.hasher.hash_one(Source::from(from)) as usize % PLACES];
+        let slot = &self.counts[self.hasher.hash_one(Source::from(from)) as usize % SLOTS];
         let second = (now.0 / 1_000) << 32;
         let counted = |count: u64| if count >> 32 == second >> 32 { count + 1 } else { second + 1 };
-        let before = place.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |count| Some(counted(count)));
+        let before = slot.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |count| Some(counted(count)));
         let (Ok(before) | Err(before)) = before;
-        counted(before) as u32 <= self.most
+        counted(before) as u32 <= self.limit
     }
 }
 

@@ -1,6 +1,7 @@
 //! Answers queries from the registry, without sockets.
 //!
-//! What a name means is looked up again after a second, and the instances of a service are read again only when it has changed.
+//! What a name means is looked up again after a second, and the instances of a service are read again only when it has
+//! changed.
 
 use std::{
     collections::BTreeSet,
@@ -36,7 +37,7 @@ const CACHE_BYTES: usize = 32 * 1024 * 1024;
 /// How long a name means the same service. Then another service may come first, if their names differ only in case.
 const MEANING_MILLIS: u64 = 1_000;
 /// Services that are remembered so that a warning is logged once for each. When there are more, the memory is cleared.
-const TOLD: usize = 1_024;
+const MAX_WARNED: usize = 1_024;
 
 /// The outcome of a query, as metrics name it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,7 +74,7 @@ pub struct Resolver {
     namespaces: Vec<CompactString>,
     cache: Mutex<NameCache<CachedService>>,
     /// Services for which a warning was logged.
-    told: Mutex<BTreeSet<Arc<ServiceKey>>>,
+    warned: Mutex<BTreeSet<Arc<ServiceKey>>>,
 }
 
 /// The service that a name resolves to.
@@ -91,19 +92,19 @@ struct CachedService {
 }
 
 impl CachedService {
-    /// Whether readers can still see the same instances.
+    /// Whether the service is still listed and has not changed since it was cached.
     fn is_current(&self, view: &ServiceView) -> bool {
         view.listed && view.revision == self.revision
     }
 
-    /// About the memory that it takes, with all answers.
+    /// An estimate of this entry's memory with all its encoded answers, for the budget of the cache.
     fn bytes(&self) -> usize {
         const EACH: usize = size_of::<DnsEndpoint>() + 128;
         size_of::<Self>() + self.endpoints.len() * EACH
     }
 
-    /// One of the instances that have a record of this type, by weight.
-    fn pick_weighted(&self, rtype: Rtype, dice: &mut Rng) -> Option<&DnsEndpoint> {
+    /// Draws a random instance among those with a record of this type, in proportion to the weights.
+    fn pick_weighted(&self, rtype: Rtype, rng: &mut Rng) -> Option<&DnsEndpoint> {
         let fits = |one: &&DnsEndpoint| match rtype {
             Rtype::A => matches!(one.host, EndpointHost::Ip(IpAddr::V4(_))),
             Rtype::AAAA => matches!(one.host, EndpointHost::Ip(IpAddr::V6(_))),
@@ -111,7 +112,10 @@ impl CachedService {
         };
         let all = || self.endpoints.iter().filter(fits);
         let total: u64 = all().map(|one| u64::from(one.weight)).sum();
-        let mut left = dice.u64(..total);
+        if total == 0 {
+            return None;
+        }
+        let mut left = rng.u64(..total);
         all().find(|one| {
             let is_drawn = left < one.weight.into();
             left = left.saturating_sub(one.weight.into());
@@ -121,29 +125,29 @@ impl CachedService {
 }
 
 impl Resolver {
-    /// Answers for these settings.
+    /// A resolver for the zone and the namespaces in the settings, with an empty cache.
     pub fn new(settings: &DnsSettings) -> Self {
         Self {
             zone: Zone { name: settings.zone.0.clone(), ttl: settings.ttl },
             namespaces: settings.namespaces.clone(),
             cache: Mutex::new(NameCache::new(CACHE_BYTES)),
-            told: Mutex::default(),
+            warned: Mutex::default(),
         }
     }
 
-    /// Writes the answer to a message into `out`. Returns the outcome, and whether records are missing because the answer
-    /// would be too long. `None` if the message needs no answer.
+    /// Writes the answer to a message into `out`. Returns the outcome, and whether records are missing because the
+    /// answer would be too long. `None` if the message needs no answer.
     pub fn answer(
         &self,
-        moment: ResolveContext<'_>,
+        context: ResolveContext<'_>,
         message: &[u8],
         transport: DnsTransport,
-        dice: &mut Rng,
+        rng: &mut Rng,
         out: &mut Vec<u8>,
     ) -> Option<(QueryOutcome, bool)> {
         let query = &DnsQuery::read(message, transport)?;
         let mut write = |outcome, answer: &EncodedAnswer| {
-            let is_cut = answer.write(query, dice, out) || answer.is_cut;
+            let is_cut = answer.write(query, rng, out) || answer.is_cut;
             Some((outcome, is_cut))
         };
         if let Some(fault) = query.fault {
@@ -154,21 +158,23 @@ impl Resolver {
             return write(QueryOutcome::Invalid, &EncodedAnswer::error(Rcode::NOERROR));
         }
         let name = LowercaseName::of(query);
-        let known = match self.cached(moment, &name) {
+        let known = match self.cached(context, &name) {
             Some(known) => known,
-            None => match self.find(moment, query, &name) {
+            None => match self.find(context, query, &name) {
                 Ok(known) => known,
                 Err((outcome, answer)) => return write(outcome, &answer),
             },
         };
-        self.answer_cached(query, &known, dice, out)
+        self.answer_cached(query, &known, rng, out)
     }
 
+    /// Writes the answer for a resolved service into `out`, reusing its encoded records unless one random instance is
+    /// asked for. Returns the outcome, and whether records were cut. Never `None`.
     fn answer_cached(
         &self,
         query: &DnsQuery<'_>,
         known: &CachedService,
-        dice: &mut Rng,
+        rng: &mut Rng,
         out: &mut Vec<u8>,
     ) -> Option<(QueryOutcome, bool)> {
         let kind = [Rtype::A, Rtype::AAAA, Rtype::SRV].into_iter().position(|rtype| rtype == query.rtype);
@@ -178,7 +184,7 @@ impl Resolver {
                 known.answers[kind].get_or_init(|| EncodedAnswer::of(query, &self.zone, &known.endpoints))
             }
             Some(_) => {
-                let drawn = known.pick_weighted(query.rtype, dice);
+                let drawn = known.pick_weighted(query.rtype, rng);
                 made = EncodedAnswer::of(query, &self.zone, drawn.map_or(&[], std::slice::from_ref));
                 &made
             }
@@ -188,31 +194,33 @@ impl Resolver {
             }
         };
         let outcome = if answer.has_records() { QueryOutcome::Answered } else { QueryOutcome::Empty };
-        Some((outcome, answer.write(query, dice, out) || answer.is_cut))
+        Some((outcome, answer.write(query, rng, out) || answer.is_cut))
     }
 
-    /// Until when an answer may be used.
+    /// When the TTL of an answer given now ends. A drain waits until then, because clients may cache the answer.
     fn expiry(&self, now: Tick) -> Tick {
         now + u64::from(self.zone.ttl) * 1_000
     }
 
-    /// The cached service of a name, if it is still valid.
-    fn cached(&self, moment: ResolveContext<'_>, name: &LowercaseName) -> Option<Arc<CachedService>> {
-        if moment.phase == Phase::Loading {
+    /// The cached service of a name. `None` if the name must be resolved again: the entry is missing or a second old,
+    /// the service has changed, or the node's data is incomplete. Records the read, so that a drain waits for the TTL.
+    fn cached(&self, context: ResolveContext<'_>, name: &LowercaseName) -> Option<Arc<CachedService>> {
+        if context.phase == Phase::Loading {
             return None;
         }
         let known = self.cache.lock().get(name.as_bytes(), CachedService::bytes)?;
-        known.service.note_read(self.expiry(moment.now));
+        known.service.note_read(self.expiry(context.now));
         let view = known.service.view();
-        let is_certain = moment.reader.check_certain(Some(&view)).is_ok();
-        let age = moment.now.0.saturating_sub(known.found.load(Ordering::Relaxed));
+        let is_certain = context.reader.check_certain(Some(&view)).is_ok();
+        let age = context.now.0.saturating_sub(known.found.load(Ordering::Relaxed));
         (is_certain && age < MEANING_MILLIS && known.is_current(&view)).then_some(known)
     }
 
-    /// Finds the service of a name. If the name means none, returns the answer.
+    /// Resolves a name in the registry, and caches its service. If the name resolves to no service, `Err` has the
+    /// finished answer: an error, a negative answer, the SOA record, or the record of a single instance.
     fn find(
         &self,
-        moment: ResolveContext<'_>,
+        context: ResolveContext<'_>,
         query: &DnsQuery<'_>,
         name: &LowercaseName,
     ) -> Result<Arc<CachedService>, (QueryOutcome, EncodedAnswer)> {
@@ -232,18 +240,21 @@ impl Resolver {
             }
             QueryTarget::Service(wanted) => wanted,
         };
-        let found = match moment.phase {
+        let found = match context.phase {
             Phase::Loading => Err(NodeError::Recovering),
-            Phase::Serving | Phase::Leaving => self.service(moment.reader, &wanted),
+            Phase::Serving | Phase::Leaving => self.service(context.reader, &wanted),
         };
         match found {
-            Ok(Some(service)) => Ok(self.cache_service(moment.now, name, service, &wanted)),
+            Ok(Some(service)) => Ok(self.cache_service(context.now, name, service, &wanted)),
             Ok(None) if wanted.is_parent => Err(none(QueryOutcome::Empty, Rcode::NOERROR)),
             Ok(None) => Err(none(QueryOutcome::UnknownName, Rcode::NXDOMAIN)),
             Err(_) => Err((QueryOutcome::Unavailable, EncodedAnswer::error(Rcode::SERVFAIL))),
         }
     }
 
+    /// Looks up a service in the namespaces that DNS exposes, ignoring case. If the group of a short name does not
+    /// exist, tries the whole name in the default group. `None` if there is no such service, and an error if the node's
+    /// data is too incomplete to tell.
     fn service(&self, reader: &Reader, wanted: &ServiceLookup) -> Result<Option<Arc<Service>>, NodeError> {
         let namespace = match &wanted.namespace {
             None => self.namespaces.first(),
@@ -262,18 +273,19 @@ impl Resolver {
         Ok(Some(service))
     }
 
-    /// Logs once that a service has no name in DNS.
+    /// Logs once that DNS cannot show `hidden`, because its name differs from that of `first` only in case.
     fn warn_hidden(&self, first: &Service, hidden: &Service) {
-        let mut told = self.told.lock();
-        if told.len() >= TOLD {
-            told.clear();
+        let mut warned = self.warned.lock();
+        if warned.len() >= MAX_WARNED {
+            warned.clear();
         }
-        if told.insert(hidden.key.clone()) {
+        if warned.insert(hidden.key.clone()) {
             tracing::warn!(shown = %first.key, hidden = %hidden.key, "two services differ only in case, and DNS shows the first");
         }
     }
 
-    /// Caches the service of a name. Reads the instances unless they are cached.
+    /// Caches a service with its endpoints under a name, or renews the entry if the service has not changed. Records
+    /// the read, so that a drain waits for the TTL.
     fn cache_service(
         &self,
         now: Tick,

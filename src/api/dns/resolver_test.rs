@@ -1,4 +1,4 @@
-//! The rules for answers, without sockets. `docs/discovery.md` says which program needs which of them.
+//! The rules for answers, without sockets. `docs/guides/xds-dns.md` says which program needs which of them.
 
 use std::{collections::BTreeSet, net::IpAddr};
 
@@ -242,6 +242,13 @@ fn addresses_are_shuffled_and_complete() {
     };
     let one = part(&mut scene);
     assert!((0..20).all(|_| part(&mut scene) == one));
+}
+
+#[test]
+fn any_has_no_record_without_an_address_of_that_family() {
+    let mut scene = DnsFixture::new();
+    scene.register("orders", vec![instance("10.0.0.1", 80)]);
+    assert!(scene.tcp("orders.any.nacos", Rtype::AAAA).records.is_empty());
 }
 
 #[test]

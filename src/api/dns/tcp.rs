@@ -3,7 +3,7 @@
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
 use fastrand::Rng;
-use roster_runtime::{FairLimit, connection, draw_bits};
+use roster_runtime::{FairLimit, connection, random_bits};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader},
     net::{TcpListener, TcpStream},
@@ -16,9 +16,9 @@ use crate::dns::{DnsTransport, Responder};
 /// Connections at the same time. Each needs up to 128 KiB.
 const CONNECTIONS: usize = 1_000;
 /// A connection without queries is closed after this time. HAProxy asks each second, and keeps its connection.
-const IDLE: Duration = Duration::from_secs(30);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a client may take to read an answer.
-const WRITE: Duration = Duration::from_secs(5);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The longest query. A name has 255 bytes, and options of EDNS are short.
 const QUERY_BYTES: usize = 4_096;
 /// Connections that may wait until they are accepted.
@@ -49,6 +49,7 @@ pub(super) async fn accept(listener: TcpListener, responder: Arc<Responder>) {
     }
 }
 
+/// Serves one TCP connection, as long as the fair limit on connections leaves room for its source.
 async fn serve(stream: TcpStream, from: SocketAddr, limit: Arc<FairLimit>, responder: Arc<Responder>) {
     match limit.run(from.ip().into(), answer_all(stream, &responder)).await {
         None => responder.limited.increment(1),
@@ -57,24 +58,28 @@ async fn serve(stream: TcpStream, from: SocketAddr, limit: Arc<FairLimit>, respo
     }
 }
 
-/// Answers queries in their order, until the client closes the connection or is idle.
+/// Answers the queries of one connection in their order. Always ends with an error, also when the client merely closes
+/// the connection or is idle.
 async fn answer_all(stream: TcpStream, responder: &Responder) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let mut stream = BufReader::with_capacity(512, stream);
-    let mut dice = Rng::with_seed(draw_bits()? as u64);
-    let (mut query, mut answer, mut message) = (Vec::new(), Vec::new(), Vec::new());
+    let mut rng = Rng::with_seed(random_bits()? as u64);
+    let mut query = Vec::new();
+    let mut answer = Vec::new();
+    let mut message = Vec::new();
     loop {
-        timeout(IDLE, read(&mut stream, &mut query)).await??;
-        if responder.answer(responder.moment(), &query, DnsTransport::Tcp, &mut dice, &mut answer) {
+        timeout(IDLE_TIMEOUT, read(&mut stream, &mut query)).await??;
+        if responder.answer(responder.context(), &query, DnsTransport::Tcp, &mut rng, &mut answer) {
             // The length and the answer in one write, because some clients expect them in one packet.
             message.clear();
             message.extend_from_slice(&(answer.len() as u16).to_be_bytes());
             message.extend_from_slice(&answer);
-            timeout(WRITE, stream.write_all(&message)).await??;
+            timeout(WRITE_TIMEOUT, stream.write_all(&message)).await??;
         }
     }
 }
 
+/// Reads one length-prefixed DNS message into `query`. Fails if it is longer than [`QUERY_BYTES`].
 async fn read(stream: &mut BufReader<TcpStream>, query: &mut Vec<u8>) -> io::Result<()> {
     let length = usize::from(stream.read_u16().await?);
     if length > QUERY_BYTES {

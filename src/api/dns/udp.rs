@@ -11,7 +11,7 @@ use std::{
 
 use fastrand::Rng;
 use quinn_udp::{RecvMeta, Transmit, UdpSocketState};
-use roster_runtime::draw_bits;
+use roster_runtime::random_bits;
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::{
     io::Interest,
@@ -33,7 +33,7 @@ const BATCH: usize = 16;
 /// Space for one of them. The kernel may join several of one sender.
 const DATAGRAM_BYTES: usize = 64 * 1024;
 /// How long to wait until the send buffer has space. Then the answer is dropped, and the client asks again.
-const ROOM: Duration = Duration::from_millis(100);
+const SEND_TIMEOUT: Duration = Duration::from_millis(100);
 /// Pause after a failed read.
 const READ_PAUSE: Duration = Duration::from_millis(100);
 
@@ -42,10 +42,10 @@ pub(super) struct UdpSocket {
     socket: tokio::net::UdpSocket,
     /// Reads several datagrams at once, with the address that each was sent to. The answer must come from there.
     state: UdpSocketState,
-    dice: Rng,
+    rng: Rng,
 }
 
-/// Opens all sockets.
+/// Opens one socket for each CPU, up to [`SOCKETS`], on the same address. Logs a hint if their buffers are small.
 pub(super) fn open(address: SocketAddr) -> io::Result<Vec<UdpSocket>> {
     let count = available_parallelism().map_or(1, usize::from).min(SOCKETS);
     let sockets = (0..count).map(|_| open_one(address)).collect::<io::Result<Vec<_>>>()?;
@@ -59,6 +59,7 @@ pub(super) fn open(address: SocketAddr) -> io::Result<Vec<UdpSocket>> {
     Ok(sockets)
 }
 
+/// Binds one socket with a large receive buffer, and with `SO_REUSEPORT` so that the others can share its port.
 fn open_one(address: SocketAddr) -> io::Result<UdpSocket> {
     let socket = Socket::new(Domain::for_address(address), Type::DGRAM, Some(Protocol::UDP))?;
     socket.set_reuse_port(true)?;
@@ -73,23 +74,24 @@ fn open_one(address: SocketAddr) -> io::Result<UdpSocket> {
     socket.set_nonblocking(true)?;
     socket.bind(&address.into())?;
     let state = UdpSocketState::new((&socket).into())?;
-    let dice = Rng::with_seed(draw_bits()? as u64);
-    Ok(UdpSocket { socket: tokio::net::UdpSocket::from_std(socket.into())?, state, dice })
+    let rng = Rng::with_seed(random_bits()? as u64);
+    Ok(UdpSocket { socket: tokio::net::UdpSocket::from_std(socket.into())?, state, rng })
 }
 
 impl UdpSocket {
-    /// Answers queries until the server has `ended`. Then it still answers all that have arrived, because their senders would
-    /// wait for seconds.
+    /// Answers queries until the server has `ended`. Then it still answers all that have arrived, because their senders
+    /// would wait for seconds.
     pub(super) async fn serve(mut self, responder: Arc<Responder>, ended: CancellationToken) {
-        let (mut space, mut answer) = (vec![0; BATCH * DATAGRAM_BYTES], Vec::new());
+        let mut space = vec![0; BATCH * DATAGRAM_BYTES];
+        let mut answer = Vec::new();
         let mut read = [RecvMeta::default(); BATCH];
         loop {
             match self.read(&mut space, &mut read, &ended).await {
                 Ok(count) => {
-                    let moment = responder.moment();
+                    let context = responder.context();
                     for (datagrams, meta) in space.chunks(DATAGRAM_BYTES).zip(&read[..count]) {
                         for query in datagrams[..meta.len].chunks(meta.stride.max(1)) {
-                            self.answer(&responder, moment, query, meta, &mut answer).await;
+                            self.answer(&responder, context, query, meta, &mut answer).await;
                         }
                     }
                     // Other tasks get their turn between two batches.
@@ -104,7 +106,8 @@ impl UdpSocket {
         }
     }
 
-    /// Waits for datagrams. Returns how many entries of `read` describe some. After the end it waits no more.
+    /// Receives a batch of datagrams into `space`, and returns how many entries of `read` were filled. Once the server
+    /// has `ended`, it returns only what has arrived already, and fails instead of waiting.
     async fn read(
         &self,
         space: &mut [u8],
@@ -139,24 +142,26 @@ impl UdpSocket {
         self.socket.connect(own).await
     }
 
+    /// Resolves one query and sends the answer, unless its source exceeds the rate limit. An answer that cannot be sent
+    /// soon is dropped, because the client asks again.
     async fn answer(
         &mut self,
         responder: &Responder,
-        moment: ResolveContext<'_>,
+        context: ResolveContext<'_>,
         query: &[u8],
         meta: &RecvMeta,
         answer: &mut Vec<u8>,
     ) {
-        if !responder.limit.allows(meta.addr.ip(), moment.now) {
+        if !responder.limit.allows(meta.addr.ip(), context.now) {
             responder.limited.increment(1);
             return;
         }
-        if !responder.answer(moment, query, DnsTransport::Udp, &mut self.dice, answer) {
+        if !responder.answer(context, query, DnsTransport::Udp, &mut self.rng, answer) {
             return;
         }
         let sent = match self.send(meta, answer) {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                match timeout(ROOM, self.socket.writable()).await {
+                match timeout(SEND_TIMEOUT, self.socket.writable()).await {
                     Ok(Ok(())) => self.send(meta, answer),
                     _ => Err(error),
                 }
@@ -168,6 +173,7 @@ impl UdpSocket {
         }
     }
 
+    /// Sends an answer without waiting, from the local address to which the query was sent.
     fn send(&self, meta: &RecvMeta, contents: &[u8]) -> io::Result<()> {
         let transmit =
             Transmit { destination: meta.addr, ecn: None, contents, segment_size: None, src_ip: meta.dst_ip };

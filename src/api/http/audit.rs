@@ -14,7 +14,8 @@ use crate::{
     nacos::http::read_as_node,
 };
 
-/// Of a request with more parameters, only those of its operation are recorded. The others could push them out of the entry.
+/// Of a request with more parameters, only those of its operation are recorded. The others could push them out of the
+/// entry.
 const PARAMETERS: usize = 20;
 
 /// A change that the node is about to make.
@@ -31,9 +32,11 @@ pub(crate) struct AuditedChange {
 }
 
 impl AuditedChange {
-    /// Notes what is there before the change.
+    /// Starts the audit entry of a request: records its parameters without secrets, and the target's state before the
+    /// change.
     pub(crate) fn begin(context: &Context, target: &AccessTarget) -> Self {
-        let (mut request, mut params) = (context.params.without_secrets(), Params::default());
+        let mut request = context.params.without_secrets();
+        let mut params = Params::default();
         hide_passwords(&mut request);
         if let Some(given) = request.as_object_mut().filter(|given| given.len() > PARAMETERS) {
             let known = || routes().filter(|route| route.operation == context.operation).flat_map(|route| route.params);
@@ -51,7 +54,9 @@ impl AuditedChange {
         Self { before: this.state(context), ..this }
     }
 
-    /// Notes the instance or the namespace that a proposal changes. Of several, only the first is shown.
+    /// Makes the entry more precise once the proposal is known: names the instance, namespace, account or origin that
+    /// changes, and reads the state before the change if that is still unknown. Of several instances, the first is
+    /// read.
     pub(crate) fn narrow(&mut self, context: &Context, proposal: &Proposal) {
         let of = |Address { ip, port, cluster }: &Address| {
             vec![("ip", ip.clone()), ("port", port.to_string().into()), ("clusterName", cluster.clone())]
@@ -98,11 +103,13 @@ impl AuditedChange {
             Proposal::Namespace(NamespaceOperation::Delete(id)) => vec![("namespaceId", id.clone())],
             _ => return,
         };
-        part.into_iter().for_each(|(name, value)| self.params.add(name.into(), value));
+        for (name, value) in part {
+            self.params.add(name.into(), value);
+        }
         self.before = self.state(context);
     }
 
-    /// What is there now, with what the Nacos API does not show.
+    /// The current state of the changed object as JSON: what the Nacos API shows, plus drains and gray releases.
     fn state(&self, context: &Context) -> Value {
         let mut state = current_state(context, self.params.clone());
         if let Some(((service, address), members)) = self.drain.as_ref().zip(state.as_object_mut())
@@ -124,7 +131,8 @@ impl AuditedChange {
         state
     }
 
-    /// Writes the change to the audit trail.
+    /// Reads the state after the change, and returns the future that writes the audit entry with the differences and
+    /// the HTTP `status`. Nothing is written unless that future is run.
     pub(crate) fn end(self, context: &Context, status: StatusCode) -> impl Future<Output = ()> + use<> {
         let after = self.state(context);
         let (before, after) = differences(self.before, after);
@@ -143,7 +151,8 @@ impl AuditedChange {
     }
 }
 
-/// What the operation that shows the changed thing answers now. Null if there is no such operation, or nothing to show.
+/// Runs the read operation that belongs to this change, and returns its JSON without secrets and times. Null if there
+/// is no such operation, or nothing to show.
 fn current_state(Context { api, operation, .. }: &Context, params: Params) -> Value {
     let body = operation.shown_by().and_then(|shown_by| read_as_node(api, shown_by, params));
     let mut shown: Value = body.and_then(|body| serde_json::from_slice(&body).ok()).unwrap_or_default();
@@ -159,7 +168,8 @@ fn current_state(Context { api, operation, .. }: &Context, params: Params) -> Va
     shown
 }
 
-/// Removes the passwords and headers of health checks, at any depth. In requests to the API of Nacos a checker is a text.
+/// Removes the members `pwd` and `headers` of health checks, at any depth. A `healthChecker` that is JSON inside a
+/// string, as in Nacos requests, is first replaced by its parsed value, or by null if it is malformed.
 fn hide_passwords(value: &mut Value) {
     match value {
         Value::Object(members) => {
@@ -172,7 +182,11 @@ fn hide_passwords(value: &mut Value) {
                 hide_passwords(member);
             }
         }
-        Value::Array(elements) => elements.iter_mut().for_each(hide_passwords),
+        Value::Array(elements) => {
+            for element in elements {
+                hide_passwords(element);
+            }
+        }
         _ => {}
     }
 }

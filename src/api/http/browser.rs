@@ -1,9 +1,9 @@
-//! Protects a node that needs no login against cross-site requests (CSRF) and DNS rebinding.
+//! Protects a node without authentication against cross-site requests (CSRF) and DNS rebinding.
 //!
-//! A browser sends requests of any page to any address that the user can reach, also to 127.0.0.1. Such a page cannot read the
-//! response, but the request is performed. So the node refuses changes that a page of another site asks for. A page could also
-//! let the name of its own site point to 127.0.0.1, and then read everything. So a node for this machine only accepts no names
-//! that may belong to such a site.
+//! A browser sends requests of any page to any address that the user can reach, also to 127.0.0.1. Such a page cannot
+//! read the response, but the request is performed. So the node refuses changes that a page of another site asks for. A
+//! page could also let the name of its own site point to 127.0.0.1, and then read everything. So a node for this
+//! machine only accepts no names that may belong to such a site.
 
 use std::net::IpAddr;
 
@@ -43,7 +43,9 @@ pub struct BrowserRules {
 }
 
 impl BrowserRules {
-    /// Checks a request for an operation with this need. Programs that are no browsers send no `Origin`, so they pass.
+    /// Refuses a request with a foreign host name on a loopback node (DNS rebinding), and a change that a page of
+    /// another site asks for (CSRF). Programs that are no browsers send no `Origin`, so they pass the second check.
+    /// Public operations and the sites in `cors_origins` are exempt.
     pub(crate) fn check(&self, need: Need, uri: &Uri, headers: &HeaderMap) -> Result<(), CrossSiteError> {
         if need == Need::Nothing || self.origins.iter().any(WebOrigin::is_any) {
             return Ok(());
@@ -74,8 +76,8 @@ fn host<'a>(uri: &'a Uri, headers: &'a HeaderMap) -> &'a str {
     uri.authority().map(Authority::as_str).or_else(named).unwrap_or_default()
 }
 
-/// Whether a page of this node sent the request. Browsers say this in one of three headers, and pages cannot change them. The
-/// first one is missing without TLS.
+/// Whether a page of this node sent the request, judging by `Sec-Fetch-Site`, or else `Origin` or `Referer`. Pages
+/// cannot forge these headers. Browsers leave out the first one without TLS.
 pub fn is_from_own_page(uri: &Uri, headers: &HeaderMap) -> bool {
     let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
     let host = host(uri, headers);

@@ -18,8 +18,9 @@ use crate::http::is_from_own_page;
 pub struct ClientAddress(pub IpAddr);
 
 impl ClientAddress {
-    /// Follows `X-Forwarded-For`, or else `X-Real-IP`, back from the other end of the connection while it is a trusted proxy. Each
-    /// proxy appends the address that it sees. Clients can write anything before that.
+    /// Finds the client's IP address behind trusted `proxies`. Starts at the TCP `peer`, and walks `X-Forwarded-For`,
+    /// or else `X-Real-IP`, from the right until an address is no trusted proxy. Entries further left are ignored,
+    /// because clients can forge them.
     pub fn resolve(peer: IpAddr, headers: &HeaderMap, proxies: &[IpNet]) -> Self {
         let is_proxy = |ip: IpAddr| proxies.iter().any(|proxy| proxy.contains(&ip));
         let mut client = peer.to_canonical();
@@ -47,10 +48,12 @@ pub fn agent(headers: &HeaderMap) -> &str {
     first_of(headers, ["User-Agent", "Client-Version"])
 }
 
+/// The trimmed value of a header. Empty if it is missing or not ASCII.
 pub(crate) fn text<'a>(headers: &'a HeaderMap, name: &str) -> &'a str {
     headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default().trim()
 }
 
+/// The value of the first of these headers that is not empty.
 fn first_of<'a>(headers: &'a HeaderMap, names: [&str; 2]) -> &'a str {
     names.map(|name| text(headers, name)).into_iter().find(|text| !text.is_empty()).unwrap_or_default()
 }
@@ -78,8 +81,8 @@ pub(crate) enum HeaderLogin {
 }
 
 impl HeaderLogin {
-    /// Nacos clients send `accessToken` or `Authorization: Bearer`. Prometheus and people also use `Basic`.
-    /// The cookie counts only in requests of the console, so pages of other sites can do nothing with it.
+    /// Finds the credentials in the headers. Nacos clients send `accessToken` or `Authorization: Bearer`. Prometheus
+    /// and people also use `Basic`. The cookie counts only in requests of the console's own pages, to prevent CSRF.
     fn read(uri: &Uri, headers: &HeaderMap) -> Self {
         let token = text(headers, "accessToken");
         if !token.is_empty() {
@@ -100,7 +103,7 @@ impl HeaderLogin {
         }
     }
 
-    /// The login, without its storage.
+    /// Borrows these credentials in the form that the authorizer takes.
     pub(crate) fn credentials(&self) -> Credentials<'_> {
         match self {
             Self::None => Credentials::None,
@@ -124,6 +127,7 @@ pub(crate) struct CallerHeaders {
 }
 
 impl CallerHeaders {
+    /// Extracts the sender's SDK, application, credentials and long-poll timeout from the headers.
     pub(crate) fn read(uri: &Uri, headers: &HeaderMap) -> Self {
         let text = |name| text(headers, name);
         Self {

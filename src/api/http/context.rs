@@ -1,4 +1,5 @@
-//! The context of a request, from authentication to the audit trail. Handlers of all APIs authorize and write through it.
+//! The context of a request, from authentication to the audit trail. Handlers of all APIs authorize and write through
+//! it.
 
 use std::sync::{
     Arc,
@@ -54,34 +55,48 @@ impl Context {
     pub(crate) fn new(
         api: Arc<Api>,
         operation: OperationId,
-        (head, caller): (Parts, CallerHeaders),
+        head: Parts,
+        caller: CallerHeaders,
         params: Params,
         principal: Principal,
     ) -> Self {
-        let (is_authorized, change, reservation) = Default::default();
-        Self { api, head, caller, params, principal, operation, is_authorized, change, reservation }
+        Self {
+            api,
+            head,
+            caller,
+            params,
+            principal,
+            operation,
+            is_authorized: AtomicBool::new(false),
+            change: Mutex::default(),
+            reservation: Reservation::default(),
+        }
     }
 
-    /// Reads a request. Refuses it if it has no login, or if the operation is not for its sender whatever the parameters are.
+    /// Authenticates a request and reads its parameters and body. `Err` is the refusal for a request that is
+    /// cross-site, unreadable or unauthenticated, or whose sender may never perform this operation. The handler checks
+    /// permissions for single services and configs.
     pub(crate) async fn open(
         api: Arc<Api>,
         route: &Route,
         request: Request,
         format: Option<BodyFormat>,
     ) -> Result<Self, Response> {
-        let ((mut head, body), operation) = (request.into_parts(), route.operation);
-        // Pages of other sites must be kept away while no login protects the node.
+        let (mut head, body) = request.into_parts();
+        let operation = route.operation;
+        // Pages of other sites must be kept away while authentication is not enforced.
         if api.authorizer.mode() != AuthMode::On
             && let Err(why) = api.settings.browsers.check(operation.need(), &head.uri, &head.headers)
         {
             return Err(http::error_object(StatusCode::FORBIDDEN, &head.uri, &why.to_string()));
         }
         let params = Params::of_head(&mut head).await.map_err(IntoResponse::into_response)?;
-        let (caller, address) = (CallerHeaders::read(&head.uri, &head.headers), ClientAddress::of(&head.extensions));
+        let caller = CallerHeaders::read(&head.uri, &head.headers);
+        let address = ClientAddress::of(&head.extensions);
         let login = credentials(&caller, &params, route);
         let may_be_in_body = login == Credentials::None && format.is_some_and(|format| format != BodyFormat::Json);
         let principal = api.authorizer.authenticate(login, address).await.with_agent(&caller.agent);
-        let mut this = Self::new(api, operation, (head, caller), params, principal);
+        let mut this = Self::new(api, operation, head, caller, params, principal);
         if !may_be_in_body {
             this.principal.require_login(operation).map_err(|why| this.refusal(&why))?;
         }
@@ -105,8 +120,9 @@ impl Context {
         Ok(this)
     }
 
-    /// Reserves memory for the bytes as they arrive.
-    async fn read_body(&mut self, mut body: Body, format: BodyFormat, most: usize) -> Result<(), ParamsError> {
+    /// Reads a body of at most `limit` bytes into the parameters. Reserves memory for the bytes as they arrive, and
+    /// fails if the budget is used up.
+    async fn read_body(&mut self, mut body: Body, format: BodyFormat, limit: usize) -> Result<(), ParamsError> {
         let mut bytes = BytesMut::new();
         let connection = self.head.extensions.get::<Arc<Connection>>();
         let reading = connection.map(|connection| (connection, connection.begin_reading()));
@@ -117,8 +133,8 @@ impl Context {
             }
             let Some(frame) = body.frame().await else { break };
             bytes.extend_from_slice(&frame?.into_data().unwrap_or_default());
-            if bytes.len() > most {
-                return Err(ParamsError::TooLong(most));
+            if bytes.len() > limit {
+                return Err(ParamsError::TooLong(limit));
             }
         }
         self.params.read_body(Bytes::from(bytes), format, &self.head.headers).await
@@ -129,7 +145,8 @@ impl Context {
         caller::text(&self.head.headers, name)
     }
 
-    /// Decides whether the sender may perform the operation on a value. The audit trail names the first such value.
+    /// Checks that the sender may perform the request's operation on `value`, and returns the proof. For an audited
+    /// operation, the first successful call also begins the audit entry, with `value` as its target.
     pub(crate) fn authorize<T: Protected>(&self, value: T) -> Result<Authorized<T>, AuthError> {
         let value = self.principal.authorize(self.operation, value)?;
         self.is_authorized.store(true, Relaxed);
@@ -139,22 +156,27 @@ impl Context {
         Ok(value)
     }
 
-    /// The sender, for operations on several configs. They decide for each config whether the sender may read or change it.
+    /// Returns the sender, and marks the request as authorized without checking anything. For operations on several
+    /// configs: the caller must check the permission for each of them.
     pub(crate) fn authorize_each(&self) -> Principal {
         self.is_authorized.store(true, Relaxed);
         self.principal.clone()
     }
 
+    /// Begins the audit entry of this request with `value` as its target, unless one was begun already.
     fn audit(&self, value: &impl Protected) {
         self.change.lock().get_or_insert_with(|| Box::new(AuditedChange::begin(self, &value.target())));
     }
 
-    /// For operations that are not about certain services or configs.
+    /// Authorizes the operation for the server as a whole, and returns the reader of the registry. For operations that
+    /// are not about certain services or configs.
     pub(crate) fn reader(&self) -> Result<&Reader, AuthError> {
         Ok(self.api.reader(&self.authorize(AccessTarget::Server)?))
     }
 
-    /// Proposes a change to the Raft group, and waits until it is applied.
+    /// Proposes a change to the Raft group, and waits until it is applied. Adds the details of the change to the
+    /// request's audit entry. Fails if the sender has too many proposals in progress, or if the group rejects the
+    /// change or cannot commit it.
     pub(crate) async fn propose(&self, proposal: Authorized<Proposal>) -> Result<Reply, AuthError> {
         // Clients deregister their own instances all the time, but only people and tools remove persistent ones.
         if self.operation == OperationId::DeregisterInstance {
@@ -167,7 +189,7 @@ impl Context {
                 proposal = Proposal::Requested(self.principal.requester(), Box::new(proposal));
             }
         }
-        let _place = self.principal.begin_proposal()?;
+        let _place = self.principal.begin_proposal(&proposal)?;
         Ok(self.api.group.propose(proposal).await?)
     }
 
@@ -176,7 +198,8 @@ impl Context {
         http::error_object(status_of(why), &self.head.uri, &why.to_string())
     }
 
-    /// Ends the request. If its handler asked for no permission, only admins get the answer.
+    /// Ends the request, and writes its audit entry. As a safety net, if the handler checked no permission, only admins
+    /// get a successful response.
     pub(crate) async fn close(mut self, mut response: Response) -> Response {
         if response.status().is_success()
             && !self.is_authorized.load(Relaxed)
@@ -193,7 +216,8 @@ impl Context {
 }
 
 impl Drop for Context {
-    /// The sender has hung up, or the time is over. The change may still happen.
+    /// Writes the audit entry of a request that was cut off by a hang-up or a timeout, because its change may still
+    /// happen.
     fn drop(&mut self) {
         if let Some(change) = self.change.get_mut().take()
             && let Ok(executor) = tokio::runtime::Handle::try_current()
@@ -203,9 +227,13 @@ impl Drop for Context {
     }
 }
 
-/// The login of a request: from its headers, or from its parameters. The Node SDK sends the password with each request.
+/// The credentials of a request: from its headers, or else from its parameters, where the Node SDK sends the password
+/// each time. `username` and `password` do not count on routes that take them as data. Public operations get no
+/// credentials.
 fn credentials<'a>(caller: &'a CallerHeaders, params: &'a Params, route: &Route) -> Credentials<'a> {
-    let (token, user, password) = (params.text("accessToken"), params.text("username"), params.text("password"));
+    let token = params.text("accessToken");
+    let user = params.text("username");
+    let password = params.text("password");
     let is_about_users = || route.params.iter().any(|param| ["username", "password"].contains(&param.name));
     match caller.login.credentials() {
         _ if route.operation.need() == Need::Nothing => Credentials::None,

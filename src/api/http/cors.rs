@@ -7,7 +7,7 @@ use thiserror::Error;
 use tower_http::cors::{AllowHeaders, AllowOrigin, CorsLayer};
 
 /// How long a browser may cache the permission.
-const KEPT: Duration = Duration::from_secs(600);
+const PREFLIGHT_MAX_AGE: Duration = Duration::from_secs(600);
 
 /// A web origin in the form that browsers send, or `*` for all origins.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,7 +47,8 @@ impl FromStr for WebOrigin {
         }
         let origin = || {
             let uri: Uri = text.parse().ok()?;
-            let (scheme, authority) = (uri.scheme_str()?, uri.authority()?);
+            let scheme = uri.scheme_str()?;
+            let authority = uri.authority()?;
             let usual = match scheme {
                 "http" => 80,
                 "https" => 443,
@@ -56,8 +57,8 @@ impl FromStr for WebOrigin {
             let host = authority.host().to_lowercase();
             let port = authority.port_u16().filter(|port| *port != usual);
             let port = port.map(|port| format!(":{port}")).unwrap_or_default();
-            // Refuses everything that is not written exactly like an origin: a wrong port, a password, a wildcard, a path or a
-            // query.
+            // Refuses everything that is not written exactly like an origin: a wrong port, a password, a wildcard, a
+            // path or a query.
             let whole = text.to_lowercase();
             let whole = whole.strip_suffix('/').unwrap_or(&whole);
             let written = [format!("{scheme}://{host}{port}"), format!("{scheme}://{host}:{usual}")];
@@ -81,7 +82,7 @@ pub fn cors(origins: &[WebOrigin]) -> Option<CorsLayer> {
     let allowed = CorsLayer::new()
         .allow_methods([Method::GET, Method::POST, Method::PUT, Method::PATCH, Method::DELETE])
         .allow_headers(AllowHeaders::mirror_request())
-        .max_age(KEPT);
+        .max_age(PREFLIGHT_MAX_AGE);
     if origins.iter().any(WebOrigin::is_any) {
         return Some(allowed.allow_origin(AllowOrigin::any()));
     }

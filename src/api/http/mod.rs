@@ -1,7 +1,7 @@
 //! What all HTTP routes share. The main port and the gRPC port both serve the whole HTTP API.
 //!
-//! `route.rs` describes a route, and `router.rs` serves the route tables of the Nacos API, of Roster's own API and of `pages.rs`.
-//! Handlers authorize and write through `context.rs`, and read through `ops/reads.rs`.
+//! `route.rs` describes a route, and `router.rs` serves the route tables of the Nacos API, of Roster's own API and of
+//! `pages.rs`. Handlers authorize and write through `context.rs`, and read through `ops/reads.rs`.
 
 mod audit;
 pub(crate) mod browser;
@@ -77,7 +77,7 @@ pub struct Api {
     pub(super) process: Process,
     pub(super) settings: HttpSettings,
     pub(super) watches: Watches,
-    /// For one page of a list at a time.
+    /// Lets one paged list be computed at a time, so that large pages do not starve other requests.
     pub(super) pages: FairQueue,
     /// The OpenAPI description, created by the first request for it.
     pub(super) description: OnceLock<Bytes>,
@@ -141,9 +141,9 @@ impl Api {
         }
     }
 
-    /// Changes what a client publishes. The node that is responsible for the client does this, and this node waits for the
-    /// result. If that node cannot be reached in time, this node makes the change itself and becomes the owner of the client.
-    /// The newer state wins later.
+    /// Applies an input to the engine. A write of an HTTP client is forwarded to that client's responsible node, and
+    /// the resulting state is stored here too, so that the caller reads its own write. If that node cannot be reached
+    /// in time, this node makes the change itself and becomes the owner. The newer state wins later.
     pub(super) async fn write(&self, input: Authorized<Input>) -> Result<Reply, NodeError> {
         let runtime = self.connections.runtime();
         let write = match input.into_inner() {
@@ -168,7 +168,8 @@ impl Api {
         runtime.handle(Input::Forwarded { valid: received..received + limits::CLIENT_TIMEOUT_MILLIS, write })
     }
 
-    /// Waits until this node may answer a read with the requested consistency.
+    /// For a strong read, waits until this node has applied all that Raft has committed, and fails without a majority.
+    /// Returns at once for a local read.
     pub(super) async fn catch_up(&self, consistency: Consistency) -> Result<(), GroupError> {
         match consistency {
             Consistency::Local => Ok(()),
@@ -183,6 +184,7 @@ pub fn in_time(limit: Duration, answer: impl Future<Output = Response>) -> impl 
     futures_util::FutureExt::map(tokio::time::timeout(limit, answer), |answer| answer.unwrap_or_else(|_| timed_out()))
 }
 
+/// The response with status 408. It warns that a requested change may still happen.
 fn timed_out() -> Response {
     let text = "the request took too long; if it changes something, the change may still happen";
     (StatusCode::REQUEST_TIMEOUT, text).into_response()
@@ -200,7 +202,7 @@ pub(super) fn json_bytes(body: Bytes) -> Response {
     response
 }
 
-/// The status of a refusal.
+/// The HTTP status for a failed authentication or authorization.
 pub(super) fn status_of(why: &AuthError) -> StatusCode {
     match why {
         AuthError::Password(PasswordError::Length | PasswordError::Short) => StatusCode::BAD_REQUEST,

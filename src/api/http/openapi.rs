@@ -1,8 +1,8 @@
 //! The OpenAPI 3.1 description of the API. It is generated from the operations.
 //!
-//! The example requests consist of the examples of the parameters. The example responses are in `examples.json`. A test sends
-//! the requests to a node and compares the responses. The schema of a response is derived from its example, unless a parameter
-//! changes the schema.
+//! The example requests consist of the examples of the parameters. The example responses are in `examples.json`. A test
+//! sends the requests to a node and compares the responses. The schema of a response is derived from its example,
+//! unless a parameter changes the schema.
 
 use std::{collections::BTreeMap, sync::LazyLock};
 
@@ -33,13 +33,14 @@ static EXAMPLES: LazyLock<BTreeMap<String, Example>> = LazyLock::new(|| {
     serde_json::from_str(include_str!("examples.json")).expect("written by the test that compares it")
 });
 
-/// `GET /roster/v1/openapi.json`.
+/// `GET /roster/v1/openapi.json`: returns the OpenAPI description, which is built at the first request.
 pub(crate) async fn serve(context: &Context) -> ApiResult {
     let Context { api, .. } = context;
     let description = api.description.get_or_init(|| description(api.settings.context.prefix()).to_string().into());
     Ok(json_bytes(description.clone()))
 }
 
+/// Builds the OpenAPI document from the route tables. `prefix` is the context path of the Nacos API.
 fn description(prefix: &str) -> Value {
     let mut paths = Map::new();
     for route in routes() {
@@ -77,6 +78,7 @@ fn fault() -> Value {
     })
 }
 
+/// The key of an HTTP method in an OpenAPI path item.
 fn method(method: Method) -> &'static str {
     match method {
         Method::Get | Method::Any => "get",
@@ -87,7 +89,7 @@ fn method(method: Method) -> &'static str {
     }
 }
 
-/// What all operations have.
+/// An OpenAPI operation object with the members that Nacos routes and native routes share.
 fn common(id: OperationId, path: &str, tag: &str, params: &[Value], responses: &Value) -> Value {
     json!({
         "operationId": format!("{}{}", id.name(), path.replace(['/', '{', '}', '-', '.'], "_")),
@@ -99,6 +101,7 @@ fn common(id: OperationId, path: &str, tag: &str, params: &[Value], responses: &
     })
 }
 
+/// The OpenAPI operation object of a Nacos route. A file parameter becomes a multipart body.
 fn nacos_operation(route: &Route, version: ApiVersion, faults: &[u16]) -> Value {
     let (files, others): (Vec<&Param>, Vec<&Param>) =
         params(route, version).partition(|param| param.kind == ParamKind::File);
@@ -113,6 +116,7 @@ fn nacos_operation(route: &Route, version: ApiVersion, faults: &[u16]) -> Value 
     operation
 }
 
+/// The OpenAPI operation object of a native route. A POST has its parameters in a JSON body, others in the query.
 fn native_operation(route: &Route) -> Value {
     let error = json!({"type": "object", "required": ["message"], "properties": {"message": {"type": "string"}}});
     let responses = json!({
@@ -123,11 +127,13 @@ fn native_operation(route: &Route) -> Value {
         let params: Vec<Value> = route.params.iter().map(|param| parameter(route.path, param)).collect();
         return common(route.operation, route.path, "roster", &params, &responses);
     }
-    let (mut properties, mut examples) = (json!({}), json!({}));
+    let mut properties = json!({});
+    let mut examples = json!({});
     for param in route.params {
         let (kind, example) =
             if param.kind == ParamKind::Json { ("object", read(param.example)) } else { typed(param) };
-        (properties[param.name], examples[param.name]) = (json!({"type": kind, "description": param.about}), example);
+        properties[param.name] = json!({"type": kind, "description": param.about});
+        examples[param.name] = example;
     }
     let required: Vec<&str> = route.params.iter().filter(|param| param.required).map(|param| param.name).collect();
     let schema =
@@ -148,7 +154,7 @@ fn tag(route: &Route, version: ApiVersion) -> String {
     route.path.trim_start_matches('/').split('/').take(parts).collect::<Vec<_>>().join("/")
 }
 
-/// The JSON type of a parameter in a query, and its example.
+/// The JSON type for the declared kind of a parameter, and its example as a value of that type.
 fn typed(param: &Param) -> (&'static str, Value) {
     match param.kind {
         ParamKind::Text | ParamKind::Json | ParamKind::File => ("string", json!(param.example)),
@@ -158,8 +164,10 @@ fn typed(param: &Param) -> (&'static str, Value) {
     }
 }
 
+/// The OpenAPI object of a parameter. It is in the path if `path` has a placeholder for it, otherwise in the query.
 fn parameter(path: &str, param: &Param) -> Value {
-    let (in_path, (kind, example)) = (path.contains(&format!("{{{}}}", param.name)), typed(param));
+    let in_path = path.contains(&format!("{{{}}}", param.name));
+    let (kind, example) = typed(param);
     json!({
         "name": param.name,
         "in": if in_path { "path" } else { "query" },
@@ -170,10 +178,12 @@ fn parameter(path: &str, param: &Param) -> Value {
     })
 }
 
+/// Parses the example of a parameter as JSON. Panics if it is malformed, which is a mistake in a route table.
 fn read(example: &str) -> Value {
     serde_json::from_str(example).expect("examples of numbers and booleans read")
 }
 
+/// The OpenAPI responses of a Nacos route: status 200 with its recorded example, and each error status.
 fn responses(route: &Route, version: ApiVersion, faults: &[u16]) -> Value {
     let mut responses = Map::new();
     let key = format!("{} /nacos{}", method(route.method).to_uppercase(), route.path);
@@ -223,6 +233,7 @@ const MAYBE_NULL: [&str; 11] = [
     "use",
 ];
 
+/// Derives the schema of an object member from its example, and allows null for the names in [`MAYBE_NULL`].
 fn member_shape(name: &str, example: &Value) -> Value {
     let mut schema = shape(example);
     if let Some(kind) = schema.get_mut("type").filter(|_| MAYBE_NULL.contains(&name)) {

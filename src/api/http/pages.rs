@@ -1,4 +1,4 @@
-//! Pages that need no login: the metrics, the actuator of Spring Boot, and the list of servers.
+//! Pages that need no authentication: the metrics, the actuator of Spring Boot, and the list of servers.
 
 use axum::{
     extract::Request,
@@ -34,14 +34,16 @@ fn metrics(api: &Api, _: &Request) -> Response {
     prometheus_text(own_metrics(api, &api.connections.runtime().stats(), &api.group.status()))
 }
 
-/// `GET /actuator/prometheus`: the same metrics, and those of a Nacos server.
+/// `GET /actuator/prometheus`: Roster's own metrics, followed by metrics under the names that a Nacos server uses.
 fn metrics_as_nacos(api: &Api, _: &Request) -> Response {
-    let (stats, group) = (api.connections.runtime().stats(), api.group.status());
+    let stats = api.connections.runtime().stats();
+    let group = api.group.status();
     let leads = group.member.as_ref().is_some_and(|member| member.role == "leader");
     let as_nacos = render_as_nacos(&api.metrics, &stats, api.connections.len(), leads);
     prometheus_text(own_metrics(api, &stats, &group) + &as_nacos)
 }
 
+/// Updates the Raft gauges, and renders all of Roster's metrics in the text format of Prometheus.
 fn own_metrics(api: &Api, stats: &Stats, group: &raft::Status) -> String {
     raft::publish_metrics(group);
     api.metrics.render(stats, &api.cluster(), api.connections.len())
@@ -56,6 +58,7 @@ fn servers(api: &Api, _: &Request) -> Response {
     api.addresses().into_iter().map(|address| format!("{address}\n")).collect::<String>().into_response()
 }
 
+/// `GET /actuator`: the links to the health and metrics pages, as Spring Boot lists them.
 fn actuator(_: &Api, request: &Request) -> Response {
     let host = request.headers().get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
     let here = format!("http://{host}{}", request.uri().path());
@@ -68,14 +71,15 @@ fn actuator(_: &Api, request: &Request) -> Response {
     }}))
 }
 
+/// `GET /actuator/health`: `UP` if the node is ready for clients, otherwise `OUT_OF_SERVICE` with status 503.
 fn health(api: &Api, _: &Request) -> Response {
     let (status, word) =
         if api.is_ready() { (StatusCode::OK, "UP") } else { (StatusCode::SERVICE_UNAVAILABLE, "OUT_OF_SERVICE") };
     (status, as_actuator(&health_of(word, &api.cluster()))).into_response()
 }
 
-/// Lists nodes with wrong clocks but does not report the node as unhealthy because of them. The cluster works with wrong
-/// clocks, and otherwise one wrong clock would take all other nodes out of service.
+/// The JSON body of `/actuator/health`: `status`, and the peers with skewed clocks if there are any. These do not
+/// change the status, or one wrong clock would take all other nodes out of service.
 fn health_of(status: &str, cluster: &Cluster) -> Value {
     let skewed = cluster.peers.iter().filter(|peer| peer.skewed);
     let skewed: Vec<&str> = skewed.map(|peer| peer.address.as_str()).collect();
@@ -85,6 +89,7 @@ fn health_of(status: &str, cluster: &Cluster) -> Value {
     }
 }
 
+/// A JSON response with the media type of Spring Boot's actuator.
 fn as_actuator(body: &Value) -> Response {
     ([(CONTENT_TYPE, "application/vnd.spring-boot.actuator.v3+json")], body.to_string()).into_response()
 }

@@ -17,7 +17,7 @@ use thiserror::Error;
 use crate::http::{ApiError, bad_request, overloaded};
 
 /// Limit for the number of parameters. No operation has more than twenty.
-const MOST: usize = 1_000;
+const MAX_PARAMS: usize = 1_000;
 /// Parameters that nobody may read. The text of a config may contain passwords.
 const SECRETS: [&str; 10] = [
     "encryptedDataKey",
@@ -81,7 +81,7 @@ pub(crate) enum ParamsError {
     Part(#[from] MultipartError),
     #[error("the body has more than {0} bytes")]
     TooLong(usize),
-    #[error("the request has more than {MOST} parameters")]
+    #[error("the request has more than {MAX_PARAMS} parameters")]
     TooMany,
 }
 
@@ -118,7 +118,8 @@ impl Params {
         self.file.clone()
     }
 
-    /// The parsed JSON body. `None` if there is no body or it is not JSON.
+    /// The parsed JSON body. `None` if the body is empty or of another format, and the parser's message if it is
+    /// malformed.
     pub(crate) fn json(&self) -> Result<Option<&Value>, &String> {
         self.json.as_ref().map(Result::as_ref).transpose()
     }
@@ -129,7 +130,8 @@ impl Params {
             .ok_or_else(|| ApiError(StatusCode::BAD_REQUEST, format!("Required parameter '{name}' is not present.")))
     }
 
-    /// The value of a boolean parameter of Roster's own API.
+    /// Parses a boolean parameter of Roster's own API, with `default` if it is missing or empty. Anything but `true`
+    /// and `false` is an error.
     pub(crate) fn flag(&self, name: &str, default: bool) -> Result<bool, ApiError> {
         match self.text(name) {
             "" => Ok(default),
@@ -155,7 +157,8 @@ impl Params {
         self.pairs.iter().map(|(name, _)| name.as_str())
     }
 
-    /// All parameters as JSON, for people. Passwords and keys are left out.
+    /// The parameters and the members of the JSON body as one object, for the audit trail. Leaves out the top-level
+    /// names in [`SECRETS`]: passwords, tokens, keys, URLs and the contents of configs.
     pub(crate) fn without_secrets(&self) -> Value {
         let mut all = match self.json() {
             Ok(Some(Value::Object(body))) => body.clone(),
@@ -177,7 +180,8 @@ impl Params {
         Ok(params)
     }
 
-    /// Adds the parameters in the body.
+    /// Adds the fields of a form or a multipart body to the parameters, or stores a JSON body. Malformed JSON is no
+    /// error here: [`Self::json`] reports it.
     pub(crate) async fn read_body(
         &mut self,
         body: Bytes,
@@ -199,10 +203,12 @@ impl Params {
         Ok(())
     }
 
+    /// Adds the parameters of a query string or a URL-encoded form.
     fn read_pairs(&mut self, encoded: &[u8]) -> Result<(), ParamsError> {
         form_urlencoded::parse(encoded).try_for_each(|(name, value)| self.push(name.into(), value.into()))
     }
 
+    /// Adds the fields of a multipart body as parameters. The part `file` is kept as bytes.
     async fn read_parts(&mut self, mut parts: Multipart) -> Result<(), ParamsError> {
         while let Some(part) = parts.next_field().await? {
             match part.name().map(CompactString::from) {
@@ -214,8 +220,9 @@ impl Params {
         Ok(())
     }
 
+    /// Adds a parameter from the request. Fails if the request has too many.
     fn push(&mut self, name: CompactString, value: CompactString) -> Result<(), ParamsError> {
-        if self.pairs.len() == MOST {
+        if self.pairs.len() == MAX_PARAMS {
             return Err(ParamsError::TooMany);
         }
         self.add(name, value);
@@ -243,7 +250,7 @@ mod tests {
 
     #[test]
     fn parameters_are_counted_over_query_and_form() {
-        let query = "a=1&".repeat(MOST - 1);
+        let query = "a=1&".repeat(MAX_PARAMS - 1);
         assert!(read(&[&query, "b=2"]).is_ok());
         assert!(matches!(read(&[&query, "b=2&c=3"]), Err(ParamsError::TooMany)));
     }

@@ -1,5 +1,5 @@
-//! The description of an HTTP route: method, path, operation, parameters and handler. The router and the OpenAPI description
-//! are derived from it.
+//! The description of an HTTP route: method, path, operation, parameters and handler. The router and the OpenAPI
+//! description are derived from it.
 
 use std::time::Duration;
 
@@ -38,14 +38,15 @@ pub(crate) enum RouteHandler {
     Nacos(ApiVersion, &'static Operation),
     /// An operation of Roster's own API.
     Native(for<'a> fn(&'a Context) -> BoxFuture<'a, ApiResult>),
-    /// A page that needs no login and has no parameters.
+    /// A page that needs no authentication and has no parameters.
     Public(fn(&Api, &Request) -> Response),
 }
 
 impl Route {
     /// A route without parameters and with the usual timeout.
     pub(crate) const fn new(method: Method, path: &'static str, operation: OperationId, handler: RouteHandler) -> Self {
-        let (timeout, content_type) = (Duration::ZERO, "application/json");
+        let timeout = Duration::ZERO;
+        let content_type = "application/json";
         Self {
             method,
             path,
@@ -91,7 +92,7 @@ pub enum Method {
 }
 
 impl Method {
-    /// Whether an operation with this method changes nothing.
+    /// Whether this is `Get` or `Any`, the methods of operations that read.
     pub(crate) fn reads(self) -> bool {
         matches!(self, Method::Get | Method::Any)
     }
@@ -159,7 +160,7 @@ impl Param {
         Self { required: true, ..self }
     }
 
-    /// Another value than the example changes the schema of the response.
+    /// Marks that the schema of the response depends on this parameter, so OpenAPI must not derive it from the example.
     pub(crate) const fn reshaping(self) -> Self {
         Self { reshapes: true, ..self }
     }

@@ -65,7 +65,8 @@ const LEADER_WAIT: Duration = Duration::from_millis(500);
 
 /// The router of the HTTP API. Each request is counted in the metrics.
 pub fn router(api: &Arc<Api>) -> Router {
-    let (mut router, context) = (Router::new(), &api.settings.context);
+    let mut router = Router::new();
+    let context = &api.settings.context;
     for route in routes().filter(|route| nacos::is_enabled(route, &api.settings)) {
         let (name, version, prefixes) = match route.handler {
             RouteHandler::Nacos(version, _) => {
@@ -94,11 +95,15 @@ pub fn router(api: &Arc<Api>) -> Router {
         .with_state(())
 }
 
+/// Wraps [`serve`] for one route with the guard of the Nacos API, the timeout and the request metrics. `name` and
+/// `version` are labels of these metrics.
 fn handler(api: &Arc<Api>, route: &'static Route, name: &'static str, version: &'static str) -> BoxHandler {
-    let (api, counter) = (api.clone(), api.metrics.http(name, version, route.path));
+    let counter = api.metrics.http(name, version, route.path);
+    let api = api.clone();
     let limit = api.settings.timeout.max(route.timeout);
     BoxHandler::new(move |request| {
-        let (api, counter) = (api.clone(), counter.clone());
+        let api = api.clone();
+        let counter = counter.clone();
         Box::pin(async move {
             if let RouteHandler::Nacos(..) = route.handler
                 && let Some(refusal) = nacos::refusal(&api, &request)
@@ -113,7 +118,8 @@ fn handler(api: &Arc<Api>, route: &'static Route, name: &'static str, version: &
     })
 }
 
-/// Authenticates a request, reads its parameters, runs its handler, and writes the audit trail.
+/// Authenticates a request, reads its parameters, runs its handler, and writes the audit trail. Public pages skip all
+/// of this but their handler. A read of configs first waits briefly until this node has caught up with the Raft leader.
 async fn serve(api: Arc<Api>, route: &'static Route, request: Request) -> Response {
     let format = match route.handler {
         RouteHandler::Public(page) => return page(&api, &request),
@@ -130,7 +136,8 @@ async fn serve(api: Arc<Api>, route: &'static Route, request: Request) -> Respon
     if let Need::Read(Scope::Config | Scope::Configs) = route.operation.need()
         && context.api.group.has_leader()
     {
-        // Behind a load balancer, tools read at another node what they have just written. Without a leader, this node answers alone.
+        // Behind a load balancer, tools read at another node what they have just written. Without a leader, this node
+        // answers alone.
         let _ = Box::pin(timeout(LEADER_WAIT, context.api.group.catch_up())).await;
     }
     let response = match route.handler {
@@ -144,9 +151,11 @@ async fn serve(api: Arc<Api>, route: &'static Route, request: Request) -> Respon
     context.close(response).await
 }
 
-/// The handler for requests that match no route.
+/// The handler for requests with an unknown path or method. It answers with `respond` unless the guard of the Nacos API
+/// refuses first, and counts the request.
 fn fallback(api: &Arc<Api>, respond: fn(&Api, &HttpMethod, &Uri) -> Response) -> BoxHandler {
-    let (api, counter) = (api.clone(), api.metrics.http("unknown", NO_GENERATION, UNKNOWN));
+    let counter = api.metrics.http("unknown", NO_GENERATION, UNKNOWN);
+    let api = api.clone();
     BoxHandler::new(move |request| {
         let response = nacos::refusal(&api, &request).unwrap_or_else(|| {
             let counting = counter.begin(request.method().as_str());

@@ -1,8 +1,9 @@
 //! Pushes over UDP to old clients, and the acks of these pushes (Nacos `UdpConnector`).
 //!
-//! All pushes are sent from one socket, because clients send their acks to the address that a push came from. The queue is
-//! bounded, and nothing waits for a client. A datagram from outside can only acknowledge a push that was sent to the same IP
-//! address. A push that is dropped here is not recorded: the push engine notices the missing ack, and the clients poll anyway.
+//! All pushes are sent from one socket, because clients send their acks to the address that a push came from. The queue
+//! is bounded, and nothing waits for a client. A datagram from outside can only acknowledge a push that was sent to the
+//! same IP address. A push that is dropped here is not recorded: the push engine notices the missing ack, and the
+//! clients poll anyway.
 
 use std::{
     collections::BTreeSet,
@@ -30,16 +31,16 @@ use tokio::{net::UdpSocket, sync::Notify};
 const WAITING_BYTES: usize = 64 * 1024 * 1024;
 /// Pushes that may wait to be sent.
 const WAITING: usize = 64 * 1024;
-/// How long to wait until the socket's send buffer has space. A machine in the same network that does not respond to ARP can fill
-/// it for seconds.
-const ROOM: Duration = Duration::from_millis(100);
+/// How long to wait until the socket's send buffer has space. A machine in the same network that does not respond to
+/// ARP can fill it for seconds.
+const SEND_TIMEOUT: Duration = Duration::from_millis(100);
 /// Bytes that are read of a datagram. The rest is cut off. Acks have less than 100 bytes.
 const READ_BYTES: usize = 2 * 1024;
 /// Pause after a failed read.
 const READ_PAUSE: Duration = Duration::from_millis(100);
-/// Services that are remembered so that the warning about a too large list is logged once for each. When there are more, the
-/// memory is cleared.
-const TOLD: usize = 1_024;
+/// Services that are remembered so that the warning about a too large list is logged once for each. When there are
+/// more, the memory is cleared.
+const MAX_WARNED: usize = 1_024;
 
 /// The UDP socket with the pushes that wait to be sent.
 pub struct UdpPusher {
@@ -54,7 +55,8 @@ pub struct UdpPusher {
 }
 
 impl UdpPusher {
-    /// Opens the socket on `host`. If `host` is 0.0.0.0 or ::, the socket uses IPv4 and IPv6, as far as the machine has both.
+    /// Opens the socket on `host`. If `host` is 0.0.0.0 or ::, the socket uses IPv4 and IPv6, as far as the machine has
+    /// both.
     pub fn open(host: IpAddr, runtime: Arc<Runtime>, metrics: Arc<Metrics>) -> io::Result<Arc<Self>> {
         let both = host.is_unspecified().then(|| bind(Ipv6Addr::UNSPECIFIED.into()));
         let socket = match both {
@@ -63,11 +65,13 @@ impl UdpPusher {
             Some(Err(_)) | None => bind(host)?,
         };
         let mapped = socket.local_addr()?.ip() == Ipv6Addr::UNSPECIFIED;
-        let (waiting, added) = (Mutex::default(), Notify::new());
+        let waiting = Mutex::default();
+        let added = Notify::new();
         Ok(Arc::new(Self { runtime, metrics, socket, mapped, waiting, added }))
     }
 
-    /// Queues a push. It replaces the push that it supersedes, if that was not sent yet.
+    /// Queues a push. It replaces the push that it supersedes, if that was not sent yet. If the queue is full, the push
+    /// is dropped and only counted in the metrics.
     pub fn deliver(&self, push: Push) {
         let added = {
             let mut waiting = self.waiting.lock();
@@ -82,12 +86,12 @@ impl UdpPusher {
 
     /// Sends the queued pushes. Never completes.
     pub async fn send(self: Arc<Self>) {
-        let mut told = BTreeSet::new();
+        let mut warned = BTreeSet::new();
         loop {
             let next = self.waiting.lock().take();
             match next {
                 Some(push) => {
-                    count(self.send_one(&push, &mut told).await);
+                    count(self.send_one(&push, &mut warned).await);
                     // Encoding and compressing long lists takes time, so other tasks get their turn.
                     tokio::task::yield_now().await;
                 }
@@ -96,24 +100,25 @@ impl UdpPusher {
         }
     }
 
-    /// Sends one push. Returns the result as metrics name it.
-    async fn send_one(&self, push: &Push, told: &mut BTreeSet<ServiceKey>) -> &'static str {
+    /// Sends one push as a datagram, and returns the label for the metric: `sent`, `failed`, `too_large` or `no_room`.
+    /// `warned` has the services whose oversized list was logged already.
+    async fn send_one(&self, push: &Push, warned: &mut BTreeSet<ServiceKey>) -> &'static str {
         let Some((address, info)) = push.client.udp_address().zip(push.info()) else {
             return "failed";
         };
         let datagram = match wire::udp_push(push.number.0, &info) {
             Ok(datagram) => datagram,
             Err(too_large) => {
-                if told.len() >= TOLD {
-                    told.clear();
+                if warned.len() >= MAX_WARNED {
+                    warned.clear();
                 }
-                if told.insert(info.service.clone()) {
+                if warned.insert(info.service.clone()) {
                     tracing::warn!(service = %info.service, %too_large, "not pushed over UDP; subscribers poll");
                 }
                 return "too_large";
             }
         };
-        match tokio::time::timeout(ROOM, self.socket.send_to(&datagram, self.reachable(address))).await {
+        match tokio::time::timeout(SEND_TIMEOUT, self.socket.send_to(&datagram, self.reachable(address))).await {
             Ok(Ok(_)) => "sent",
             Ok(Err(error)) => {
                 tracing::debug!(%address, %error, "a datagram cannot be sent");
@@ -123,7 +128,8 @@ impl UdpPusher {
         }
     }
 
-    /// The address in the form that the socket needs.
+    /// Converts an IPv4 address to its IPv4-mapped IPv6 form if the socket is dual-stack. Otherwise returns the address
+    /// unchanged.
     fn reachable(&self, address: SocketAddr) -> SocketAddr {
         match address {
             SocketAddr::V4(v4) if self.mapped => SocketAddr::new(v4.ip().to_ipv6_mapped().into(), v4.port()),
@@ -145,6 +151,7 @@ impl UdpPusher {
         }
     }
 
+    /// Passes a received ack to the engine, and records the delay of its push. Other datagrams are counted as ignored.
     fn take(&self, datagram: &[u8], from: IpAddr) {
         let acked = wire::decode_udp_ack(datagram)
             .map(|number| self.runtime.handle(Input::AckedByUdp { from, push: PushNo(number) }));
@@ -155,10 +162,12 @@ impl UdpPusher {
     }
 }
 
+/// Increments the metric of UDP pushes with this result.
 fn count(result: &'static str) {
     ::metrics::counter!(names::UDP_PUSHES, "result" => result).increment(1);
 }
 
+/// Binds a UDP socket to a free port of `host`. On `::` it serves IPv4 too.
 fn bind(host: IpAddr) -> io::Result<UdpSocket> {
     let address = SocketAddr::new(host, 0);
     let socket = Socket::new(Domain::for_address(address), Type::DGRAM, Some(Protocol::UDP))?;

@@ -10,8 +10,8 @@ use serde_json::{Value, json};
 
 use crate::http::{ApiError, ApiResult, bad_request, context::Context, json_response};
 
-/// `GET /roster/v1/access/refusals`: lists which requests were refused lately, the newest first. With `auth = observe`, these are
-/// the requests that would have been refused.
+/// `GET /roster/v1/access/refusals`: lists which requests were refused lately, the newest first. With `auth = observe`,
+/// these are the requests that would have been refused.
 pub(crate) async fn refusals(context: &Context) -> ApiResult {
     let refusals = context.api.authorizer.refusals().into_iter().map(|refusal| {
         json!({
@@ -26,12 +26,14 @@ pub(crate) async fn refusals(context: &Context) -> ApiResult {
     Ok(json_response(&refusals.collect()))
 }
 
-/// `GET /roster/v1/access/audit?target=&user=&operation=&within=&limit=`: lists changes that people and tools made, the newest
-/// first. Each node has the changes that were requested from it, so this asks all nodes. Those that do not answer are named.
+/// `GET /roster/v1/access/audit?target=&user=&operation=&within=&limit=`: lists changes that people and tools made, the
+/// newest first. Each node has the changes that were requested from it, so this asks all nodes. Those that do not
+/// answer are named.
 pub(crate) async fn changes(context: &Context) -> ApiResult {
     let Context { api, params, .. } = context;
     let [target, user, operation] = ["target", "user", "operation"].map(|name| params.text(name).into());
-    let (within, limit) = (params.number("within")?.unwrap_or(0), params.number("limit")?.unwrap_or(0));
+    let within = params.number("within")?.unwrap_or(0);
+    let limit = params.number("limit")?.unwrap_or(0);
     let found = api.audit_trail(AuditFilter { target, user, operation, within, limit }).await?;
     let changes = found.entries.iter().map(|(node, entry)| {
         let mut change = json!(entry);
@@ -51,14 +53,15 @@ struct TokenKeyBody {
     revoke: bool,
 }
 
-/// `POST /roster/v1/access/key`: signs tokens with another key from now on, either a random one or the given one. With the key
-/// of a Nacos cluster, the tokens of that cluster are valid here. Old tokens stay valid unless `revoke` is true.
+/// `POST /roster/v1/access/key`: signs tokens with another key from now on, either a random one or the given one. With
+/// the key of a Nacos cluster, the tokens of that cluster are valid here. Old tokens stay valid unless `revoke` is
+/// true.
 pub(crate) async fn change_key(context: &Context) -> ApiResult {
     let Context { api, .. } = context;
     let asked: TokenKeyBody = context.body()?;
     let key = match asked.key {
         Some(key) => BASE64_STANDARD.decode(key.trim()).map_err(bad_request)?,
-        None => Authorizer::draw_key()
+        None => Authorizer::random_key()
             .map_err(|error| ApiError(StatusCode::SERVICE_UNAVAILABLE, error.to_string()))?
             .to_vec(),
     };
@@ -87,7 +90,8 @@ struct PasswordBody {
     old_password: String,
 }
 
-/// `POST /roster/v1/access/password`: sets the password of a user, which ends all its logins. Users must know their old one.
+/// `POST /roster/v1/access/password`: sets the password of a user, which ends all its logins. Users must know their old
+/// one.
 pub(crate) async fn set_password(context: &Context) -> ApiResult {
     let Context { api, principal, .. } = context;
     let PasswordBody { user, password, old_password } = context.body()?;
@@ -116,11 +120,12 @@ struct GrantBody {
     password: String,
 }
 
-/// `POST /roster/v1/access/grant`: lets a role use a namespace, and gives the role to a user. With a password the user is created.
-/// It replaces what the role could do with the whole namespace before. These are several changes. If one fails, the request can be repeated without the password.
+/// `POST /roster/v1/access/grant`: lets a role use a namespace, and gives the role to a user. With a password the user
+/// is created. It replaces what the role could do with the whole namespace before. These are several changes. If one
+/// fails, the request can be repeated without the password.
 pub(crate) async fn grant(context: &Context) -> ApiResult {
-    let (Context { api, principal, .. }, GrantBody { role, namespace, action, user, password }) =
-        (context, context.body()?);
+    let Context { api, principal, .. } = context;
+    let GrantBody { role, namespace, action, user, password } = context.body()?;
     check_account_name("role", &role).and(check_account_name("user", &user)).map_err(bad_request)?;
     if role == ADMIN_ROLE {
         return Err(bad_request(format!("{ADMIN_ROLE} may do everything; choose another role")));
@@ -129,8 +134,8 @@ pub(crate) async fn grant(context: &Context) -> ApiResult {
         return Err(bad_request("Param 'namespace' is blank"));
     }
     let namespace = ServiceKey::new(&namespace, "", "").map_err(bad_request)?.namespace;
-    let (resource, action) =
-        (format!("{namespace}:*:*").parse().map_err(bad_request)?, action.parse().map_err(bad_request)?);
+    let resource = format!("{namespace}:*:*").parse().map_err(bad_request)?;
+    let action = action.parse().map_err(bad_request)?;
     let member = RoleMember { role: role.as_str().into(), user: user.as_str().into() };
     let mut changes = Vec::new();
     if !password.is_empty() {
@@ -141,7 +146,8 @@ pub(crate) async fn grant(context: &Context) -> ApiResult {
     if !api.authorizer.rules().members().any(|known| *known == member) {
         changes.push(AccessOperation::AddRole(member));
     }
-    let (rules, new) = (api.authorizer.rules(), Permission { role: role.into(), resource, action });
+    let rules = api.authorizer.rules();
+    let new = Permission { role: role.into(), resource, action };
     let replaced =
         rules.permissions().filter(|old| (&old.role, &old.resource) == (&new.role, &new.resource) && **old != new);
     let replaced: Vec<_> = replaced.cloned().map(AccessOperation::RemovePermission).collect();

@@ -20,6 +20,7 @@ struct AddressBody {
     address: Option<String>,
 }
 
+/// Validates and normalizes the `host:port` of a node.
 fn address(text: &str) -> Result<String, ApiError> {
     let address: HostPort = text.parse().map_err(bad_request)?;
     Ok(address.to_string())
@@ -38,13 +39,15 @@ pub(crate) async fn remove(context: &Context) -> ApiResult {
     change(api, MemberChange::Remove(address(params.required("address")?)?)).await
 }
 
-/// `POST /roster/v1/cluster/leader` with `{"address": "host:port"}`, or `{}` for any node: makes another node the Raft leader.
+/// `POST /roster/v1/cluster/leader` with `{"address": "host:port"}`, or `{}` for any node: makes another node the Raft
+/// leader.
 pub(crate) async fn transfer(context: &Context) -> ApiResult {
     let named: AddressBody = context.body()?;
     let to = named.address.as_deref().map(address).transpose()?;
     change(&context.api, MemberChange::Transfer(to)).await
 }
 
+/// Performs a change of the Raft group's members or leader, and answers with the id of the member concerned.
 async fn change(api: &Api, change: MemberChange) -> ApiResult {
     let id = api.group.change_members(change).await.map_err(|failure| match failure {
         // The text of the error itself is about persistent instances.
@@ -69,8 +72,8 @@ pub(crate) async fn snapshot(context: &Context) -> ApiResult {
     Ok(json_response(&json!({"begun": true})))
 }
 
-/// `GET /roster/v1/cluster/backup`: streams the applied Raft state of this node as a snapshot file. If it may lack acknowledged
-/// changes, the header `Roster-Warning` says why.
+/// `GET /roster/v1/cluster/backup`: streams the applied Raft state of this node as a snapshot file. If it may lack
+/// acknowledged changes, the header `Roster-Warning` says why.
 pub(crate) async fn backup(context: &Context) -> ApiResult {
     let Backup { chunks, warning } = context.api.group.backup().await.map_err(no_backup)?;
     let warning = warning.map(|why| [(Backup::WARNING_HEADER, why.replace(char::is_control, " "))]);
@@ -85,7 +88,8 @@ struct RestoreNamespaceBody {
     apply: bool,
 }
 
-/// `POST /roster/v1/cluster/restore`: compares values from a backup with the cluster, and with `apply` writes those that differ.
+/// `POST /roster/v1/cluster/restore`: compares values from a backup with the cluster, and with `apply` writes those
+/// that differ.
 pub(crate) async fn restore(context: &Context) -> ApiResult {
     let RestoreNamespaceBody { namespace, content, apply } = context.body()?;
     let values = decode(&BASE64_STANDARD.decode(content).map_err(bad_request)?).map_err(bad_request)?;

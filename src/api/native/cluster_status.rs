@@ -27,13 +27,13 @@ fn state_name(state: MemberState) -> &'static str {
     }
 }
 
-/// Another node. [`MemberDetail`] describes the members.
+/// The status of another node as JSON. [`MemberDetail`] describes the fields.
 fn member(detail: MemberDetail) -> Value {
     let Peer { address, incarnation, state, phase, skewed, .. } = detail.peer;
     json!({
         "address": address,
-        "id": incarnation.map(|life| life.node.to_string()),
-        "since": incarnation.map(|life| life.since),
+        "id": incarnation.map(|incarnation| incarnation.node.to_string()),
+        "since": incarnation.map(|incarnation| incarnation.since),
         "state": state_name(state),
         "phase": phase_name(phase),
         "skewed": skewed,
@@ -46,7 +46,7 @@ fn member(detail: MemberDetail) -> Value {
     })
 }
 
-/// The Raft group. Most members are missing while this node is not part of it.
+/// The status of the Raft group as JSON. Most fields are missing while this node is not part of the group.
 fn raft_group(Status { part, why, member, problems }: Status) -> Value {
     let voter = |KnownMember { id, address, node, votes, matched }| json!({"id": id, "address": address, "node": node.to_string(), "votes": votes, "matched": matched});
     let mut group = member.map_or(json!({}), |status| {
@@ -80,6 +80,7 @@ fn raft_group(Status { part, why, member, problems }: Status) -> Value {
     group
 }
 
+/// The cluster status as JSON: this node, the other members and the Raft group.
 fn to_json(cluster: &Cluster, members: Vec<MemberDetail>, raft: Status) -> Value {
     let Incarnation { node, since } = cluster.this;
     json!({
@@ -90,6 +91,7 @@ fn to_json(cluster: &Cluster, members: Vec<MemberDetail>, raft: Status) -> Value
     })
 }
 
+/// `GET /roster/v1/cluster`: the members and the Raft group, as this node sees them.
 pub(crate) async fn show(context: &Context) -> ApiResult {
     let Context { api, .. } = context;
     let members = api.connections.runtime().members();
@@ -107,7 +109,7 @@ mod tests {
         let this = Incarnation { node: NodeId(1), since: 7 };
         let cluster = Cluster { this, address: "n1:1".into(), phase: Phase::Loading, peers: Vec::new() };
         let heard = Peer {
-            told: "n2:1".into(),
+            listed_address: "n2:1".into(),
             address: "n2:1".into(),
             incarnation: Some(Incarnation { node: NodeId(2), since: 9 }),
             state: MemberState::Suspect,

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use crate::http::{Api, ApiError, ApiResult, bad_request, context::Context, json_response};
 
-/// A version of a config, without its content.
+/// The JSON form of one version of a config, without its content.
 fn version(Config { key, audience, md5, revision, attributes, changed, content, .. }: &Config) -> Value {
     let clients = match audience {
         Audience::All => "",
@@ -39,7 +39,8 @@ fn version(Config { key, audience, md5, revision, attributes, changed, content, 
     })
 }
 
-/// A version of a config. Without a revision: the current one, or that of the gray release `gray`.
+/// Finds the version of a config with this `revision`. Without a revision, finds the current one, or that of the gray
+/// release `gray` unless that is empty. Fails with status 404 if there is none.
 fn find(api: &Api, key: &Authorized<ConfigKey>, gray: &str, revision: Option<u64>) -> Result<Config, ApiError> {
     let (found, what) = match revision {
         None if gray.is_empty() => (api.config(key, gray)?, String::new()),
@@ -63,8 +64,8 @@ pub(crate) async fn list(context: &Context) -> ApiResult {
         namespace => ConfigFilter::all_of(namespace).map_err(bad_request)?,
     };
     let words = params.text("words").split_whitespace().map(str::to_lowercase).collect();
-    let (principal, filter) =
-        (context.authorize_each(), ConfigFilter { words, group, id, app, tags, formats, content, ..all });
+    let principal = context.authorize_each();
+    let filter = ConfigFilter { words, group, id, app, tags, formats, content, ..all };
     let (_, found) = api.find_configs(&principal, filter, 0..params.number("limit")?.unwrap_or(usize::MAX)).await?;
     Ok(api.work_on_configs(&principal, move || json_response(&found.iter().map(version).collect())).await?)
 }
@@ -127,24 +128,30 @@ struct ConfigChangeBody {
     gray: String,
 }
 
+/// The compare-and-set condition for `expectedMd5`. Without an MD5 the change is unconditional.
 fn precondition(md5: Option<impl Into<CompactString>>) -> Precondition {
     md5.map_or(Precondition::None, |md5| Precondition::Md5(md5.into()))
 }
 
 impl Context {
-    /// The config that the request is for, and its change.
+    /// Parses a request to change a config: its authorized key, the JSON body, and the author with the message for the
+    /// history.
     fn config_change(&self) -> Result<(Authorized<ConfigKey>, ConfigChangeBody, ChangedBy), ApiError> {
-        let (key, change) = (self.config()?, self.body::<ConfigChangeBody>()?);
+        let key = self.config()?;
+        let change = self.body::<ConfigChangeBody>()?;
         let by = ChangedBy { message: change.message.clone(), ..self.principal.author() };
         Ok((key, change, by))
     }
 
+    /// Proposes a change of the authorized config to Raft, and waits until it is applied.
     async fn change_config(&self, key: &Authorized<ConfigKey>, operation: ConfigOperation) -> Result<(), ApiError> {
         Ok(self.propose(key.clone().map(|_| Proposal::Config(operation))).await.map(drop)?)
     }
 }
 
-/// `POST /roster/v1/configs/content`: sets the content of a config, or starts a gray release. Attributes that it does not name stay.
+/// `POST /roster/v1/configs/content`: sets the content of a config, or starts a gray release. Attributes that it does
+/// not name stay. Invalid syntax is refused unless `skipCheck` is set, and `expectedMd5` makes the change a
+/// compare-and-set.
 pub(crate) async fn publish(context: &Context) -> ApiResult {
     let (key, change, by) = context.config_change()?;
     let ConfigChangeBody { content, description, app, tags, skip_check, .. } = change;
@@ -161,8 +168,8 @@ pub(crate) async fn publish(context: &Context) -> ApiResult {
     let format = if change.format.is_empty() { Some(usual) } else { ConfigFormat::named(&change.format) };
     let format = format.ok_or_else(|| bad_request(format!("format must be one of {names}")))?;
     let description = description.or(known.description).filter(|text| !text.is_empty());
-    let (attributes, named) =
-        (ConfigAttributes { format, description, app, tags, data_key: None, ..known }, ConfigKey::clone(&key));
+    let attributes = ConfigAttributes { format, description, app, tags, data_key: None, ..known };
+    let named = ConfigKey::clone(&key);
     let check = move || {
         let checked = if skip_check { Ok(()) } else { syntax::check(format, &content) };
         checked.map(|()| Config { audience, ..Config::new(named, &content, attributes, by) })
@@ -183,7 +190,8 @@ pub(crate) async fn compare_draft(context: &Context) -> ApiResult {
     Ok(json_response(&json!({"md5": md5.unwrap_or_default(), "lines": lines})))
 }
 
-/// `POST /roster/v1/configs/restore`: makes a former version the current one. The config may have been removed meanwhile.
+/// `POST /roster/v1/configs/restore`: makes a former version the current one. The config may have been removed
+/// meanwhile. A version of a gray release is refused.
 pub(crate) async fn restore(context: &Context) -> ApiResult {
     let (key, change, changed) = context.config_change()?;
     let revision = change.revision.ok_or_else(|| bad_request("revision is missing"))?;
@@ -198,7 +206,8 @@ pub(crate) async fn restore(context: &Context) -> ApiResult {
     Ok(json_response(&json!({"restored": key.to_string(), "revision": revision})))
 }
 
-/// `POST /roster/v1/configs/promote`: first publishes and then stops the gray release, so its clients never get the old content.
+/// `POST /roster/v1/configs/promote`: makes a gray release the content for all clients. It first publishes and then
+/// stops the gray release, so the clients of that release never get the old content.
 pub(crate) async fn promote(context: &Context) -> ApiResult {
     let (key, change, by) = context.config_change()?;
     if change.gray.is_empty() {
@@ -215,7 +224,8 @@ pub(crate) async fn promote(context: &Context) -> ApiResult {
     }
     let known = context.api.config(&key, "")?.map_or_else(|| gray.attributes.clone(), |known| known.attributes);
     let ConfigAttributes { format, description, app, tags, data_key, .. } = gray.attributes;
-    let (format, description) = (format.or(known.format), description.or(known.description));
+    let format = format.or(known.format);
+    let description = description.or(known.description);
     let attributes = ConfigAttributes { format, description, app, tags, data_key, ..known };
     let promoted = Config { audience: Audience::All, attributes, changed: by.clone(), ..gray };
     context.change_config(&key, ConfigOperation::publish(promoted)).await?;
@@ -226,15 +236,14 @@ pub(crate) async fn promote(context: &Context) -> ApiResult {
 
 /// `DELETE /roster/v1/configs/content`: removes a config, or stops a gray release. Its versions stay.
 pub(crate) async fn remove(context: &Context) -> ApiResult {
-    let (Context { api, params, .. }, key) = (context, context.config()?);
-    let (gray, by) =
-        (params.text("gray"), ChangedBy { message: params.text("message").into(), ..context.principal.author() });
+    let Context { api, params, .. } = context;
+    let key = context.config()?;
+    let gray = params.text("gray");
+    let by = ChangedBy { message: params.text("message").into(), ..context.principal.author() };
     api.group.catch_up().await?;
     let is_meant = |config: &Config| gray.is_empty() || config.audience.gray_name() == gray;
-    let (existed, remove) = (
-        api.versions(&key)?.iter().any(|(config, end)| end.is_none() && is_meant(config)),
-        ConfigOperation::remove(ConfigKey::clone(&key), gray, by),
-    );
+    let existed = api.versions(&key)?.iter().any(|(config, end)| end.is_none() && is_meant(config));
+    let remove = ConfigOperation::remove(ConfigKey::clone(&key), gray, by);
     context.change_config(&key, remove.expecting(precondition(params.get("expectedMd5")))).await?;
     Ok(json_response(&json!({"removed": existed})))
 }

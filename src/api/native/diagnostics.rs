@@ -16,9 +16,11 @@ use crate::http::{ApiResult, bad_request, context::Context, json_response};
 /// By default, `explain` covers this time until now.
 const DAY: Millis = 24 * 3_600_000;
 
-/// `GET /roster/v1/doctor?here=&recorded=`
+/// `GET /roster/v1/doctor?here=&recorded=`: what is wrong with the cluster, or with `here` only with this node, and
+/// what to do.
 pub(crate) async fn doctor(context: &Context) -> ApiResult {
-    let (recorded, here) = (context.params.flag("recorded", true)?, context.params.flag("here", false)?);
+    let recorded = context.params.flag("recorded", true)?;
+    let here = context.params.flag("here", false)?;
     let Diagnosis { findings, nodes } = context.api.diagnose(context.language(), here, recorded).await?;
     let findings = findings.iter().map(|(Finding { serious, kind, problem, advice }, nodes)| {
         json!({"serious": serious, "kind": kind, "problem": problem, "advice": advice, "nodes": nodes})
@@ -26,7 +28,8 @@ pub(crate) async fn doctor(context: &Context) -> ApiResult {
     Ok(json_response(&json!({"findings": findings.collect::<Value>(), "nodes": nodes})))
 }
 
-/// `GET /roster/v1/explain?namespace=&group=&service=&ip=&port=&within=&limit=`
+/// `GET /roster/v1/explain?namespace=&group=&service=&ip=&port=&within=&limit=`: what happened to the matching
+/// instances and why, from the flight recorders of all nodes.
 pub(crate) async fn explain(context: &Context) -> ApiResult {
     let Context { api, params, principal, .. } = context;
     let text = |name| Some(params.text(name)).filter(|text| !text.is_empty());
@@ -65,23 +68,31 @@ pub(crate) async fn explain(context: &Context) -> ApiResult {
     })))
 }
 
-/// The values that an undo of a change by a person restores.
+/// The values of `weight`, `enabled` or `drained` before an operator's override or drain, as JSON, so that the console
+/// can offer an undo. `None` for other events.
 fn before(kind: &EventKind) -> Option<Value> {
     let mut values = Map::new();
     match kind {
         EventKind::Set { changes, by: Some(_), .. } => {
-            values.extend(changes.weight.map(|(before, _)| ("weight".into(), before.into())));
-            values.extend(changes.enabled.map(|now| ("enabled".into(), (!now).into())));
+            if let Some((before, _)) = changes.weight {
+                values.insert("weight".into(), before.into());
+            }
+            if let Some(now) = changes.enabled {
+                values.insert("enabled".into(), (!now).into());
+            }
         }
-        EventKind::Drained { at: Some(_), .. } => drop(values.insert("drained".into(), false.into())),
+        EventKind::Drained { at: Some(_), .. } => {
+            values.insert("drained".into(), false.into());
+        }
         _ => {}
     }
     (!values.is_empty()).then(|| values.into())
 }
 
-/// Members without a value are left out.
+/// An event of the timeline as JSON, with a sentence that describes it. Members without a value are left out.
 fn event(timeline: &Timeline, moment: &TimelineEvent) -> Value {
-    let (service, address) = (moment.service.as_deref(), moment.address.as_ref());
+    let service = moment.service.as_deref();
+    let address = moment.address.as_ref();
     let mut event = json!({
         "at": moment.clock(),
         "namespace": service.map(|service| service.namespace.as_str()),
@@ -104,10 +115,11 @@ fn event(timeline: &Timeline, moment: &TimelineEvent) -> Value {
     event
 }
 
-/// `GET /roster/v1/clients?text=&ip=`
+/// `GET /roster/v1/clients?text=&ip=`: finds subscribing clients on all nodes by address or application.
 pub(crate) async fn clients(context: &Context) -> ApiResult {
     let Context { api, params, principal, .. } = context;
-    let (text, ip) = (params.text("text").to_owned(), params.text("ip").to_owned());
+    let text = params.text("text").to_owned();
+    let ip = params.text("ip").to_owned();
     if text.trim().is_empty() && ip.is_empty() {
         return Err(bad_request("name an IP address, or a part of the name of an application"));
     }
@@ -119,7 +131,8 @@ pub(crate) async fn clients(context: &Context) -> ApiResult {
     Ok(json_response(&json!({"clients": clients.collect::<Value>(), "cut": is_cut, "silentNodes": found.silent})))
 }
 
-/// `GET /roster/v1/services/subscribers?namespace=&group=&service=`
+/// `GET /roster/v1/services/subscribers?namespace=&group=&service=`: the subscribers of a service on all nodes, and
+/// which of them lack its newest list.
 pub(crate) async fn subscribers(context: &Context) -> ApiResult {
     let PushStatus { listed, count, late } = context.api.push_status(&context.service()?).await?;
     let subscribers = listed.entries.iter().map(|(node, ServiceReader { client, agent, app, clusters, late })| {

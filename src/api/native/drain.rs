@@ -5,7 +5,10 @@ use std::time::Duration;
 use compact_str::CompactString;
 use futures_util::FutureExt;
 use roster_model::{Millis, Proposal};
-use roster_ops::drain::DrainTarget;
+use roster_ops::{
+    drain::DrainTarget,
+    origins::{StatusDepth, frozen_notice},
+};
 use roster_wire::proto::operator::Waiting;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -16,6 +19,8 @@ use crate::http::{ApiResult, bad_request, context::Context, json_response};
 pub(super) const LONGEST: Duration = MAX_TIMEOUT.saturating_add(MAX_GRACE);
 const MAX_TIMEOUT: Duration = Duration::from_secs(600);
 const MAX_GRACE: Duration = Duration::from_secs(60);
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
+const DEFAULT_GRACE: Duration = Duration::from_millis(200);
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -29,11 +34,13 @@ struct DrainBody {
     undo: bool,
 }
 
+/// Takes an instance out of all lists, and waits until no client uses it or the timeout ends. The response names the
+/// clients that still may. With `undo` it puts the instance back.
 pub(crate) async fn drain(context: &Context) -> ApiResult {
     let DrainBody { ip, port, timeout, grace_millis, undo } = context.body()?;
     let target = DrainTarget { service: context.service()?, ip: &ip, port };
-    let (timeout, grace) =
-        (Duration::from_secs(timeout.unwrap_or(60)), Duration::from_millis(grace_millis.unwrap_or(200)));
+    let timeout = timeout.map_or(DEFAULT_TIMEOUT, Duration::from_secs);
+    let grace = grace_millis.map_or(DEFAULT_GRACE, Duration::from_millis);
     if timeout > MAX_TIMEOUT {
         return Err(bad_request(format!("timeout must be at most {} seconds", MAX_TIMEOUT.as_secs())));
     }
@@ -47,6 +54,8 @@ pub(crate) async fn drain(context: &Context) -> ApiResult {
         return Ok(json_response(&json!({"drained": false, "instances": instances})));
     }
     let report = context.api.drain(&target, timeout, grace, &propose).await?;
+    let frozen =
+        context.api.origin_statuses(StatusDepth::Progress).await.into_iter().find_map(|origin| origin.frozen_until);
     let waiting = report.waiting.iter().map(|(node, Waiting { client, agent, app, millis })| {
         json!({"node": node, "client": client, "agent": agent, "app": app, "millis": millis})
     });
@@ -59,6 +68,7 @@ pub(crate) async fn drain(context: &Context) -> ApiResult {
         "readersMillis": report.readers_millis,
         "silentNodes": report.silent_nodes,
         "unseenOrigins": context.api.bridges.origins().into_iter().map(|origin| origin.name).collect::<Vec<_>>(),
+        "warning": frozen.map(|until| frozen_notice(context.language(), until)),
         "downNodes": report.down_nodes,
     })))
 }

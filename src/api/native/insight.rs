@@ -13,13 +13,15 @@ use crate::http::{ApiError, ApiResult, bad_request, context::Context, json_respo
 /// By default, a trend covers this time until now.
 const HOUR: Millis = 3_600_000;
 
+/// Callers or callees as a JSON array.
 fn listed(all: &[Dependency]) -> Value {
     let one =
         |Dependency { service, app, clients }: &Dependency| json!({"service": service, "app": app, "clients": clients});
     all.iter().map(one).collect()
 }
 
-/// `GET /roster/v1/losses`: the services that lost instances, the worst first. Those with a common cause are one incident.
+/// `GET /roster/v1/losses`: the services that lost instances, the worst first. Those with a common cause are one
+/// incident.
 pub(crate) async fn losses(context: &Context) -> ApiResult {
     let report = context.api.losses(&context.principal, context.language()).await?;
     let now = context.api.connections.runtime().clock().now().wall;
@@ -48,7 +50,8 @@ pub(crate) async fn losses(context: &Context) -> ApiResult {
     Ok(json_response(&json!({"incidents": incidents, "silentNodes": report.silent})))
 }
 
-/// `GET /roster/v1/services/dependencies?namespace=&group=&service=`
+/// `GET /roster/v1/services/dependencies?namespace=&group=&service=`: who calls a service and what it calls, judging by
+/// subscriptions.
 pub(crate) async fn dependencies(context: &Context) -> ApiResult {
     let found = context.api.dependencies(&context.principal, context.service()?).await?;
     let (Dependencies { subscribers, callers, callees }, silent) = found;
@@ -57,15 +60,19 @@ pub(crate) async fn dependencies(context: &Context) -> ApiResult {
     })))
 }
 
+/// The period of a trend in milliseconds, from the parameter `within`. The default is an hour. Fails for 0, and for
+/// more than a day.
 fn period(context: &Context) -> Result<Millis, ApiError> {
     let within = context.params.number("within")?.unwrap_or(HOUR);
     let is_legal = (1..=LONGEST_PERIOD).contains(&within);
     is_legal.then_some(within).ok_or_else(|| bad_request(format!("within must be between 1 and {LONGEST_PERIOD}")))
 }
 
-/// `GET /roster/v1/services/trend?namespace=&group=&service=&within=`: each point is valid until the next one.
+/// `GET /roster/v1/services/trend?namespace=&group=&service=&within=`: the numbers of all and of healthy instances over
+/// time. Each point is valid until the next one.
 pub(crate) async fn service_trend(context: &Context) -> ApiResult {
-    let (service, within) = (context.service()?, period(context)?);
+    let service = context.service()?;
+    let within = period(context)?;
     let trend = context.api.service_trend(&context.principal, &service, within, context.language());
     let ServiceTrend { counts, marks } = trend.await?;
     let points = counts.iter().map(|one| json!({"at": one.at, "instances": one.instances, "healthy": one.healthy}));
@@ -73,7 +80,8 @@ pub(crate) async fn service_trend(context: &Context) -> ApiResult {
     Ok(json_response(&json!({"points": points.collect::<Value>(), "marks": marks.collect::<Value>()})))
 }
 
-/// `GET /roster/v1/cluster/trend?within=`: the delays of pushes are milliseconds, and null without pushes.
+/// `GET /roster/v1/cluster/trend?within=`: instances, connections and push delays over time. The delays are
+/// milliseconds, and null without pushes.
 pub(crate) async fn cluster_trend(context: &Context) -> ApiResult {
     let (samples, silent) = context.api.cluster_trend(period(context)?).await;
     let points = samples.iter().map(|one| {

@@ -29,8 +29,10 @@ pub(crate) async fn services(context: &Context) -> ApiResult {
     let namespace = ServiceKey::new(params.text("namespace"), "", "").map_err(bad_request)?;
     let namespace = context.authorize(AllServices(Some(namespace.namespace)))?;
     let shown = api.services(&namespace)?.filter_map(|service| {
-        let (view, ServiceKey { namespace, group, name }) = (service.view(), &*service.key);
-        let (instances, subscribers) = (view.local_instances(), view.subscribers.len());
+        let view = service.view();
+        let ServiceKey { namespace, group, name } = &*service.key;
+        let instances = view.local_instances();
+        let subscribers = view.subscribers.len();
         view.listed.then(|| json!({"namespace": namespace, "group": group, "name": name, "instances": instances, "subscribers": subscribers}))
     });
     Ok(json_response(&shown.collect()))
@@ -47,8 +49,8 @@ pub(crate) async fn namespaces(context: &Context) -> ApiResult {
     Ok(json_response(&shown.collect()))
 }
 
-/// `GET /roster/v1/instances?service=&group=&namespace=&clusters=&healthyOnly=&consistency=`: lists the instances of a service,
-/// as clients see them. If health checks changed the health of an instance, it has the reason.
+/// `GET /roster/v1/instances?service=&group=&namespace=&clusters=&healthyOnly=&consistency=`: lists the instances of a
+/// service, as clients see them. If health checks changed the health of an instance, it has the reason.
 pub(crate) async fn instances(context: &Context) -> ApiResult {
     let Context { api, params, .. } = context;
     let service = context.service()?;
@@ -79,7 +81,8 @@ struct RegistrationBody {
     metadata: BTreeMap<CompactString, CompactString>,
 }
 
-/// `POST /roster/v1/instances`: registers an instance.
+/// `POST /roster/v1/instances`: registers an instance that needs no heartbeats, and stays until it is deregistered.
+/// With `ephemeral: false` it is stored through Raft.
 pub(crate) async fn register(context: &Context) -> ApiResult {
     let service = context.service()?;
     let RegistrationBody { ip, port, cluster, weight, healthy, enabled, ephemeral, metadata } = context.body()?;
@@ -87,13 +90,16 @@ pub(crate) async fn register(context: &Context) -> ApiResult {
         return Err(bad_request("Param 'ip' is blank"));
     }
     check_param(ParamName::Ip, &ip).map_err(bad_request)?;
-    let (weight, healthy, enabled) = (weight.unwrap_or(1.0), healthy != Some(false), enabled != Some(false));
+    let weight = weight.unwrap_or(1.0);
+    let healthy = healthy != Some(false);
+    let enabled = enabled != Some(false);
     if !limits::WEIGHTS.contains(&weight) {
         return Err(bad_request(format!("weight must be between 0 and {}", limits::WEIGHTS.end())));
     }
     let metadata = Metadata::from_iter(metadata);
     metadata.check_length(context.api.connections.settings().metadata).map_err(bad_request)?;
-    let (cluster, id) = (probes::cluster_name(&cluster)?, InstanceId::generated(&metadata).map_err(bad_request)?);
+    let cluster = probes::cluster_name(&cluster)?;
+    let id = InstanceId::generated(&metadata).map_err(bad_request)?;
     let instance = Box::new(Instance { ip, port, cluster, weight, healthy, enabled, metadata, id });
     instance.check_legal().map_err(bad_request)?;
     if ephemeral != Some(false) {
@@ -107,10 +113,12 @@ pub(crate) async fn register(context: &Context) -> ApiResult {
     Ok(json_response(&json!({"registered": true})))
 }
 
-/// `DELETE /roster/v1/instances?service=&group=&namespace=&ip=&port=&ephemeral=`: deregisters an instance that was registered
-/// with this API, or any persistent instance. The instances of connected clients cannot be deregistered here.
+/// `DELETE /roster/v1/instances?service=&group=&namespace=&ip=&port=&ephemeral=`: deregisters an instance that was
+/// registered with this API, or any persistent instance. The instances of connected clients cannot be deregistered
+/// here.
 pub(crate) async fn deregister(context: &Context) -> ApiResult {
-    let (params, service) = (&context.params, context.service()?);
+    let params = &context.params;
+    let service = context.service()?;
     let ip = params.required("ip")?;
     check_param(ParamName::Ip, ip).map_err(bad_request)?;
     let port = params.required("port")?.parse().map_err(|_| bad_request("port must be a number"))?;
@@ -131,7 +139,8 @@ struct ProtectionBody {
     threshold: Option<f64>,
 }
 
-/// `POST /roster/v1/services/protection`: sets the protection threshold of a service, or removes it if the threshold is null.
+/// `POST /roster/v1/services/protection`: sets the protection threshold of a service, or removes it if the threshold is
+/// null.
 pub(crate) async fn protect(context: &Context) -> ApiResult {
     let service = context.service()?;
     let ProtectionBody { threshold } = context.body()?;

@@ -23,7 +23,8 @@ struct OverrideBody {
     undo: bool,
 }
 
-/// An undo that returns to the published value removes the override. Then later values of the client count again.
+/// Decides whether an override stays, is set to `wanted`, or is removed. In an undo, `restored` is the value that the
+/// client publishes. Returning to it removes the override, so that later values of the client count again.
 fn amended<T: Copy + PartialEq>(wanted: Option<T>, restored: Option<T>) -> Amended<T> {
     match wanted {
         None => Amended::Unchanged,
@@ -32,12 +33,15 @@ fn amended<T: Copy + PartialEq>(wanted: Option<T>, restored: Option<T>) -> Amend
     }
 }
 
+/// The values of an instance that can be overridden here, as JSON.
 fn values(instance: &Instance) -> Value {
     json!({"weight": instance.weight, "enabled": instance.enabled})
 }
 
+/// Overrides the weight or `enabled` of an instance, or undoes that. Answers with the values before and after.
 pub(crate) async fn change(context: &Context) -> ApiResult {
-    let (OverrideBody { ip, port, cluster, weight, enabled, undo }, service) = (context.body()?, context.service()?);
+    let OverrideBody { ip, port, cluster, weight, enabled, undo } = context.body()?;
+    let service = context.service()?;
     let is_reset = weight.is_none() && enabled.is_none();
     if is_reset && !undo {
         return Err(bad_request("set weight or enabled"));
@@ -62,7 +66,8 @@ pub(crate) async fn change(context: &Context) -> ApiResult {
         ..Amendment::default()
     };
     if is_reset {
-        (amendment.weight, amendment.enabled) = (Amended::Unset, Amended::Unset);
+        amendment.weight = Amended::Unset;
+        amendment.enabled = Amended::Unset;
     }
     let amendments = vec![(at.clone(), amendment)];
     let operation = |service| Proposal::Metadata(MetadataOperation::Override { service, amendments });

@@ -1,4 +1,5 @@
-//! Health checks in Roster's own API, which the command line uses: the check of a cluster, and why instances are unhealthy.
+//! Health checks in Roster's own API, which the command line uses: the check of a cluster, and why instances are
+//! unhealthy.
 
 use axum::body::Bytes;
 use compact_str::CompactString;
@@ -26,6 +27,7 @@ struct HealthCheckBody {
     port: Option<i64>,
 }
 
+/// Validates the name of a service's cluster. An empty name means the default cluster.
 pub(crate) fn cluster_name(given: &str) -> Result<CompactString, ApiError> {
     let name = if given.is_empty() { DEFAULT_CLUSTER } else { given };
     check_param(ParamName::Cluster, name).map_err(bad_request)?;
@@ -35,7 +37,8 @@ pub(crate) fn cluster_name(given: &str) -> Result<CompactString, ApiError> {
 /// `GET /roster/v1/services/check?service=&group=&namespace=&cluster=`: shows the health check of a cluster.
 pub(crate) async fn show(context: &Context) -> ApiResult {
     let Context { api, params, .. } = context;
-    let (service, cluster) = (context.service()?, cluster_name(params.text("cluster"))?);
+    let service = context.service()?;
+    let cluster = cluster_name(params.text("cluster"))?;
     let found = api.service(&service)?.filter(|(_, view)| view.listed);
     let Some((_, view)) = found else { return Err(ApiError::not_found(format!("there is no service {service}"))) };
     let ClusterMetadata { checker, check_port, use_instance_port, pace, .. } = view.settings(&cluster);
@@ -80,18 +83,21 @@ pub(crate) async fn change(context: &Context) -> ApiResult {
     Ok(json_response(&json!({"changed": true})))
 }
 
-/// Adds the health status from probes to the instances of a list that have one.
+/// Adds `healthReason` and `healthSince` to each instance in the JSON `list` that has a health status from probes.
 pub(crate) fn explain(list: Bytes, view: &ServiceView) -> Result<Bytes, ApiError> {
     if !view.has_statuses() {
         return Ok(list);
     }
     let mut list: Value = serde_json::from_slice(&list).map_err(bad_request)?;
     for host in list["hosts"].as_array_mut().into_iter().flatten() {
-        let (ip, cluster) = (host["ip"].as_str().unwrap_or_default(), host["clusterName"].as_str().unwrap_or_default());
+        let ip = host["ip"].as_str().unwrap_or_default();
+        let cluster = host["clusterName"].as_str().unwrap_or_default();
         let port = host["port"].as_u64().and_then(|port| u16::try_from(port).ok()).unwrap_or_default();
         if let Some(status) = view.status_at(&Address { ip: ip.into(), port, cluster: cluster.into() }) {
-            let (reason, since) = (json!(status.reason), json!(status.since.millis()));
-            (host["healthReason"], host["healthSince"]) = (reason, since);
+            let reason = json!(status.reason);
+            let since = json!(status.since.millis());
+            host["healthReason"] = reason;
+            host["healthSince"] = since;
         }
     }
     Ok(list.to_string().into())

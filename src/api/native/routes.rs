@@ -152,11 +152,11 @@ routes! {
     Get "/origins" ListOrigins origins::list, [origins::CLIENTS];
     Post "/migration/check" CheckMigration origins::check, origins::MIGRATION, timeout: origins::CHECK_TIMEOUT;
     Post "/migration/start" StartMigration origins::start, origins::MIGRATION, timeout: OPERATION_REQUEST_TIMEOUT;
-    Post "/migration/switch-config" SwitchConfigs origins::switch_configs, [origins::BACK, origins::FORCE], timeout: OPERATION_REQUEST_TIMEOUT;
-    Post "/migration/finish" FinishMigration origins::finish, [origins::FORCE], timeout: OPERATION_REQUEST_TIMEOUT;
-    Post "/migration/abort" AbortMigration origins::abort, [origins::FORCE], timeout: OPERATION_REQUEST_TIMEOUT;
+    Post "/migration/switch-config" SwitchConfigs origins::switch_configs, [origins::BACK, origins::WAIVE, origins::FORCE], timeout: origins::CHECK_TIMEOUT;
+    Post "/migration/finish" FinishMigration origins::finish, [origins::WAIVE, origins::FORCE], timeout: origins::CHECK_TIMEOUT;
+    Post "/migration/abort" AbortMigration origins::abort, [origins::WAIVE, origins::FORCE], timeout: origins::CHECK_TIMEOUT;
     Post "/sites" LinkSite origins::link, origins::LINK, timeout: OPERATION_REQUEST_TIMEOUT;
-    Delete "/sites" UnlinkSite origins::unlink, [origins::SITE];
+    Delete "/sites" UnlinkSite origins::unlink, [origins::SITE, origins::WAIVE];
     Post "/services/sites" SetSitePolicy origins::set_policy, [NAMESPACE, GROUP, SERVICE, origins::POLICY];
     Get "/doctor" Examine diagnostics::doctor, [HERE, RECORDED], while_loading: true;
 

@@ -13,8 +13,9 @@ use crate::http::{ApiResult, bad_request, context::Context, json_response};
 /// Services on a page, unless the request says otherwise.
 const PAGE: usize = 50;
 
-/// `GET /roster/v1/services/search?text=&namespace=&failing=&unhealthy=&after=&size=`: finds services by the beginnings of words. Without `text`
-/// it lists all. The namespace `*` stands for all of them. The totals are those of the namespaces that the user may list.
+/// `GET /roster/v1/services/search?text=&namespace=&failing=&unhealthy=&after=&size=`: finds services by the beginnings
+/// of words. Without `text` it lists all. The namespace `*` stands for all of them. The totals are those of the
+/// namespaces that the user may list.
 pub(crate) async fn search(context: &Context) -> ApiResult {
     let Context { api, params, .. } = context;
     let namespace = match params.text("namespace") {
@@ -52,6 +53,7 @@ pub(crate) async fn search(context: &Context) -> ApiResult {
     Ok(json_response(&json!({"services": found, "next": next, "totals": totals})))
 }
 
+/// A service that the search found, as JSON.
 fn encode(
     SearchHit { service, instances, healthy, callable, is_listed, is_failing, lost, unhealthy, matching }: &SearchHit,
 ) -> Value {

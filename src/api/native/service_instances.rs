@@ -1,5 +1,5 @@
-//! `GET /roster/v1/services/instances`: the instances of a service for operators, in pages: also disabled ones, and where each
-//! comes from.
+//! `GET /roster/v1/services/instances`: the instances of a service for operators, in pages: also disabled ones, and
+//! where each comes from.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -18,8 +18,8 @@ use serde_json::{Value, json};
 use crate::http::{Api, ApiError, ApiResult, bad_request, context::Context, json_response, params::Params};
 
 /// The most instances on a page, and the default.
-const MOST: usize = 1_000;
-const USUAL: usize = 100;
+const MAX_PAGE_SIZE: usize = 1_000;
+const DEFAULT_PAGE_SIZE: usize = 100;
 
 /// An instance, and where it comes from.
 #[derive(Serialize)]
@@ -53,6 +53,7 @@ struct InstanceTotals {
 }
 
 impl InstanceTotals {
+    /// Counts one instance in each total that it belongs to.
     fn add(&mut self, instance: &Instance) {
         self.instances += 1;
         self.healthy += usize::from(instance.healthy);
@@ -68,7 +69,7 @@ struct PagedInstance {
     address: Address,
 }
 
-/// A positive number in the parameters.
+/// Parses the parameter `name`, with `default` if it is missing or empty. Fails unless it is a positive integer.
 fn number(params: &Params, name: &str, default: usize) -> Result<usize, ApiError> {
     match params.text(name) {
         "" => Ok(default),
@@ -79,26 +80,31 @@ fn number(params: &Params, name: &str, default: usize) -> Result<usize, ApiError
     }
 }
 
-/// The answer for `?service=&group=&namespace=&address=&pageNo=&pageSize=`. With `address`, only instances whose `ip:port` contains
-/// it are listed, or one of several texts between commas. The totals are those of all instances. Unhealthy instances come first.
-/// `missing` has the instances that the service lost.
+/// `GET /roster/v1/services/instances`: one page of a service's instances, including disabled ones, the unhealthy ones
+/// first. `address` keeps those whose `ip:port` contains one of its comma-separated texts, but the totals count all. On
+/// the first page, `missing` has the instances that the service lost.
 pub(crate) async fn list(context: &Context) -> ApiResult {
     let Context { api, params, .. } = context;
     let service = context.service()?;
     let wanted: Vec<&str> = params.text("address").split(',').map(str::trim).filter(|part| !part.is_empty()).collect();
     let is_wanted =
         |ip: &str, port| wanted.is_empty() || wanted.iter().any(|part| format!("{ip}:{port}").contains(part));
-    let (page, size) = (number(params, "pageNo", 1)?, number(params, "pageSize", USUAL)?.min(MOST));
+    let page = number(params, "pageNo", 1)?;
+    let size = number(params, "pageSize", DEFAULT_PAGE_SIZE)?.min(MAX_PAGE_SIZE);
     let mut lost = api.lost_instances(&service, context.language()).await?;
     let found = api.service(&service)?.map(|(_, view)| view).filter(|view| view.listed);
     let Some(view) = found.or_else(|| (!lost.is_empty()).then(ServiceView::empty)) else {
         return Err(ApiError::not_found(format!("there is no service {service}")));
     };
-    let (mut totals, mut all) = (InstanceTotals::default(), Vec::from_iter(view.visible()));
-    all.iter().for_each(|(_, instance)| totals.add(instance));
+    let mut totals = InstanceTotals::default();
+    let mut all = Vec::from_iter(view.visible());
+    for (_, instance) in &all {
+        totals.add(instance);
+    }
     all.retain(|(_, instance)| is_wanted(&instance.ip, instance.port));
     all.sort_by_cached_key(|(_, instance)| (instance.healthy, numeric_order(&instance.ip, instance.port)));
-    let (count, on_page) = (all.len(), all.into_iter().skip((page - 1).saturating_mul(size)).take(size));
+    let count = all.len();
+    let on_page = all.into_iter().skip((page - 1).saturating_mul(size)).take(size);
     let listed = on_page.map(|(client, instance)| PagedInstance {
         client: client.clone(),
         address: address(&instance),
@@ -112,7 +118,8 @@ pub(crate) async fn list(context: &Context) -> ApiResult {
     let missing = lost.iter().take(size).map(|(Departure { address, at, .. }, reason)| {
         json!({"ip": address.ip, "port": address.port, "clusterName": address.cluster, "since": at, "reason": reason})
     });
-    let (cluster, owners) = (api.cluster(), api.owners(&service, &listed)?);
+    let cluster = api.cluster();
+    let owners = api.owners(&service, &listed)?;
     let shown: Vec<InstanceDetailJson<'_>> =
         listed.iter().map(|it| to_json(&service, &view, &cluster, &owners, it)).collect();
     let detail = view.detail();
@@ -133,6 +140,7 @@ pub(crate) async fn list(context: &Context) -> ApiResult {
     })))
 }
 
+/// An instance with the details for operators: probe status, drain, client, registration time and owning node.
 fn to_json<'a>(
     service: &'a ServiceKey,
     view: &ServiceView,
@@ -158,8 +166,9 @@ fn main_address(cluster: &Cluster, owner: Incarnation) -> Option<&str> {
     if owner.node == cluster.this.node {
         return Some(&cluster.address);
     }
-    let is_owner =
-        |peer: &&roster_engine::membership::Peer| peer.incarnation.is_some_and(|life| life.node == owner.node);
+    let is_owner = |peer: &&roster_engine::membership::Peer| {
+        peer.incarnation.is_some_and(|incarnation| incarnation.node == owner.node)
+    };
     cluster.peers.iter().find(is_owner).map(|peer| peer.address.as_str())
 }
 
@@ -170,7 +179,8 @@ impl Api {
         service: &ServiceKey,
         found: &'a [PagedInstance],
     ) -> Result<BTreeMap<&'a ClientId, Incarnation>, NodeError> {
-        let (service, mut owners) = (Arc::new(service.clone()), BTreeMap::new());
+        let service = Arc::new(service.clone());
+        let mut owners = BTreeMap::new();
         for PagedInstance { client, .. } in found.iter().filter(|it| !it.client.is_persistent()) {
             if owners.contains_key(client) {
                 continue;

@@ -27,6 +27,7 @@ type WatchEventStream = Pin<Box<dyn Stream<Item = Result<WatchEvent, Status>> + 
 impl service_watch_server::ServiceWatch for ServiceWatch {
     type WatchStream = WatchEventStream;
 
+    /// Starts a watch of the requested services from the client's revision, and streams its messages.
     async fn watch(&self, request: Request<WatchRequest>) -> Result<Response<WatchEventStream>, Status> {
         let principal =
             request.extensions().get::<Principal>().cloned().ok_or_else(|| Status::internal("no principal"))?;
@@ -50,6 +51,7 @@ impl service_watch_server::ServiceWatch for ServiceWatch {
     }
 }
 
+/// Converts a watch message to protobuf. `None` for a keep-alive, which is sent as an empty event.
 fn event(update: WatchMessage) -> Option<Event> {
     Some(match update {
         WatchMessage::Reset(reason) => Event::Reset(proto::Reset { reason: reason.to_owned() }),
@@ -60,11 +62,13 @@ fn event(update: WatchMessage) -> Option<Event> {
     })
 }
 
+/// Converts the key of a service to protobuf.
 fn name(ServiceKey { namespace, group, name }: &ServiceKey) -> proto::ServiceName {
     let [namespace, group, name] = [namespace, group, name].map(CompactString::to_string);
     proto::ServiceName { namespace, group, name }
 }
 
+/// Converts metadata to a protobuf map.
 fn labels(metadata: &Metadata) -> std::collections::HashMap<String, String> {
     metadata.iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
 }
@@ -73,6 +77,7 @@ fn address(ip: &str, port: u16, cluster: &str) -> proto::Address {
     proto::Address { ip: ip.to_owned(), port: port.into(), cluster: cluster.to_owned() }
 }
 
+/// Converts an instance and its probe status to protobuf.
 fn instance(WatchedInstance { instance, ephemeral, status }: &WatchedInstance) -> proto::Instance {
     proto::Instance {
         address: Some(address(&instance.ip, instance.port, &instance.cluster)),
@@ -86,6 +91,7 @@ fn instance(WatchedInstance { instance, ephemeral, status }: &WatchedInstance) -
     }
 }
 
+/// Converts the update of a service to protobuf.
 fn changed(update: ServiceUpdate) -> proto::ServiceUpdate {
     let settings = |(ephemeral, set): (bool, ServiceMetadata)| proto::ServiceSettings {
         ephemeral,

@@ -104,6 +104,7 @@ impl<'a> From<&'a ServiceUpdate> for ServiceUpdateJson<'a> {
     }
 }
 
+/// Converts a watch message to a server-sent event. A revision also becomes the event id, from which browsers resume.
 fn event(update: &WatchMessage) -> Event {
     let encoded = |kind: &str, data: serde_json::Result<String>| {
         Event::default().event(kind).data(data.expect("own types have text keys and finite numbers"))
@@ -119,7 +120,8 @@ fn event(update: &WatchMessage) -> Event {
     }
 }
 
-/// `GET /roster/v1/watch?namespace=&group=&service=&revision=`: sends services as server-sent events, and then their changes.
+/// `GET /roster/v1/watch?namespace=&group=&service=&revision=`: sends services as server-sent events, and then their
+/// changes.
 pub(crate) async fn watch(context: &Context) -> ApiResult {
     let Context { api, params, .. } = context;
     let names = [params.text("namespace"), params.text("group"), params.text("service")];

@@ -45,9 +45,10 @@ pub(super) struct XdsClient {
     reader: DiscoveryReader,
     /// The names of endpoints, by service.
     names: BTreeMap<Arc<ServiceKey>, BTreeSet<CompactString>>,
-    asked: [XdsSubscription; ResourceType::ALL.len()],
+    subscriptions: [XdsSubscription; ResourceType::ALL.len()],
     /// Whether the client gets the clusters of all services.
     has_everything: bool,
+    /// The number of the last response, of any type. It is sent as the nonce.
     last: u64,
     quiet_until: Instant,
 }
@@ -55,27 +56,32 @@ pub(super) struct XdsClient {
 impl XdsClient {
     pub(super) fn new(source: Arc<ResourceSource>, principal: Principal, reader: DiscoveryReader) -> Self {
         let watch = source.connections.service_watches().begin();
-        let (names, asked) = (BTreeMap::new(), Default::default());
+        let names = BTreeMap::new();
+        let subscriptions = Default::default();
         Self {
             source,
             principal,
             watch,
             reader,
             names,
-            asked,
+            subscriptions,
             has_everything: false,
             last: 0,
             quiet_until: Instant::now(),
         }
     }
 
-    pub(super) fn asked(&mut self, kind: ResourceType) -> &mut XdsSubscription {
-        &mut self.asked[kind as usize]
+    /// The client's subscription to resources of this type.
+    pub(super) fn subscription(&mut self, kind: ResourceType) -> &mut XdsSubscription {
+        &mut self.subscriptions[kind as usize]
     }
 
-    /// Watches the services that the client now has names for. To be called after its names changed.
+    /// Updates the watches of the registry after the client's subscription to `kind` has changed. A new wildcard
+    /// subscription to clusters also subscribes to each service that the client may read, and fails if these are too
+    /// many.
     pub(super) fn follow(&mut self, kind: ResourceType) -> Result<(), TooManyNamesError> {
-        let (moved, everything) = (self.asked(kind).take_moved(), self.asked(kind).everything);
+        let moved = self.subscription(kind).take_moved();
+        let everything = self.subscription(kind).everything;
         if kind == ResourceType::Cluster && everything && !self.has_everything {
             self.has_everything = true;
             // First watches and then reads, so that no service is missed.
@@ -83,15 +89,19 @@ impl XdsClient {
             let all: Vec<ServiceKey> =
                 self.source.services().filter(|service| self.principal.may_read(service)).collect();
             for service in all {
-                self.asked(kind).add(name::of(&service).into(), None, false)?;
+                self.subscription(kind).add(name::of(&service).into(), None, false)?;
             }
         }
         if kind == ResourceType::Endpoints {
-            moved.into_iter().for_each(|(name, is_there)| self.watch_endpoints(name, is_there));
+            for (name, is_there) in moved {
+                self.watch_endpoints(name, is_there);
+            }
         }
         Ok(())
     }
 
+    /// Starts or stops watching the service behind an endpoints name. A service can have several names, and is watched
+    /// until the client has dropped the last one.
     fn watch_endpoints(&mut self, name: CompactString, is_there: bool) {
         let Ok(service) = name::service(&name).map(Arc::new) else { return };
         if is_there {
@@ -108,31 +118,34 @@ impl XdsClient {
         }
     }
 
-    /// Waits until a service changes, and notes which names that affects.
+    /// Waits until watched services change, at least [`PAUSE`] after the last time, and marks their endpoints as due. A
+    /// wildcard subscription also gets the clusters of new services.
     pub(super) async fn changed(&mut self) {
         sleep_until(self.quiet_until).await;
         for service in self.watch.changed().await {
             for name in self.names.get(&service).into_iter().flatten() {
-                self.asked[ResourceType::Endpoints as usize].changed(name);
+                self.subscriptions[ResourceType::Endpoints as usize].changed(name);
             }
-            let clusters = &self.asked[ResourceType::Cluster as usize];
+            let clusters = &self.subscriptions[ResourceType::Cluster as usize];
             if clusters.everything && self.source.is_listed(&service) && self.principal.may_read(&service) {
                 // A client with too many names gets no more.
-                let _ = self.asked(ResourceType::Cluster).add(name::of(&service).into(), None, false);
+                let _ = self.subscription(ResourceType::Cluster).add(name::of(&service).into(), None, false);
             }
         }
         self.quiet_until = Instant::now() + PAUSE;
     }
 
-    /// The next response: its kind, its number, and the resources that changed.
+    /// Takes the next response to send: its type, its number, and the resources whose versions the client lacks.
+    /// Records them as sent. `None` if nothing is due.
     pub(super) fn due(&mut self) -> Option<(ResourceType, u64, Vec<VersionedResource>)> {
         for kind in ResourceType::ALL {
-            if !self.asked[kind as usize].is_due() {
+            if !self.subscriptions[kind as usize].is_due() {
                 continue;
             }
-            let (mut resources, mut bytes) = (Vec::new(), 0);
+            let mut resources = Vec::new();
+            let mut bytes = 0;
             while bytes < RESPONSE_BYTES
-                && let Some((name, known)) = self.asked(kind).take_due()
+                && let Some((name, known)) = self.subscription(kind).take_due()
             {
                 // First the revision and then the endpoints, so that the endpoints are never older.
                 let revision = if kind == ResourceType::Endpoints { self.revision(&name) } else { None };
@@ -144,22 +157,23 @@ impl XdsClient {
                 }
                 if known != Some(version) {
                     bytes += content.value.len();
-                    self.asked(kind).sent(&name, version);
+                    self.subscription(kind).sent(&name, version);
                     let is_emptied = kind == ResourceType::Endpoints && known.is_some() && version == xxh3_64(&[]);
                     resources.push(VersionedResource { name, version, content, is_emptied });
                 }
             }
-            let must_answer = std::mem::take(&mut self.asked(kind).unanswered);
+            let must_answer = std::mem::take(&mut self.subscription(kind).unanswered);
             if must_answer || !resources.is_empty() {
                 self.last += 1;
-                self.asked(kind).last = self.last;
+                self.subscription(kind).last = self.last;
                 return Some((kind, self.last, resources));
             }
         }
         None
     }
 
-    /// Handles the ack or the refusal (NACK) in a request. Returns its kind, if Roster has that kind.
+    /// Records the ack of endpoints in a request, for which drains wait. A refusal (NACK) is only logged. Returns the
+    /// request's resource type, or `None` if Roster does not serve that type.
     pub(super) fn acked(&mut self, type_url: &str, nonce: &str, error: Option<ErrorDetail>) -> Option<ResourceType> {
         let kind = ResourceType::of(type_url);
         if let Some(ErrorDetail { message: error, .. }) = error {
@@ -170,14 +184,15 @@ impl XdsClient {
         kind
     }
 
-    /// The service behind a name of endpoints, and its revision.
+    /// The service that an endpoints resource names, and its current revision. `None` if the name is invalid, or the
+    /// service is unknown or cannot be read now.
     fn revision(&self, name: &str) -> Option<(Arc<ServiceKey>, HybridTime)> {
         let service = Arc::new(name::service(name).ok()?);
         let found = self.source.connections.runtime().reader().service(&service).ok()?;
         Some((service, found?.1.revision))
     }
 
-    /// A resource with its version.
+    /// Builds the resource with this name, and its version. A service that the client may not read has no endpoints.
     pub(super) fn resource(&self, kind: ResourceType, name: &str) -> (Any, u64) {
         match kind {
             ResourceType::Listener => (resource::listener(name), FIXED),

@@ -14,33 +14,39 @@ impl XdsVariant for DeltaState {
         &mut self.0
     }
 
+    /// Applies a delta request: its ack, the versions that a reconnecting client has, and the names that it adds and
+    /// removes.
     fn take(&mut self, request: DeltaDiscoveryRequest) -> Result<(), TooManyNamesError> {
         let kind = self.0.acked(&request.type_url, &request.response_nonce, request.error_detail);
         let Some(kind) = kind else { return Ok(()) };
-        let asked = self.0.asked(kind);
-        let is_first = asked.last == 0 && request.response_nonce.is_empty();
+        let subscription = self.0.subscription(kind);
+        let is_first = subscription.last == 0 && request.response_nonce.is_empty();
         let names_nothing =
             request.resource_names_subscribe.is_empty() && request.resource_names_unsubscribe.is_empty();
         if is_first {
             let everything = names_nothing && kind != ResourceType::Endpoints;
-            asked.everything |= everything;
+            subscription.everything |= everything;
             // An empty response tells the client that there is nothing else.
-            asked.unanswered = everything;
+            subscription.unanswered = everything;
             for (name, version) in request.initial_resource_versions {
-                asked.add(name.into(), u64::from_str_radix(&version, 16).ok(), false)?;
+                subscription.add(name.into(), u64::from_str_radix(&version, 16).ok(), false)?;
             }
         }
         for name in request.resource_names_subscribe {
             if name == "*" {
-                (asked.everything, asked.unanswered) = (kind != ResourceType::Endpoints, true);
+                subscription.everything = kind != ResourceType::Endpoints;
+                subscription.unanswered = true;
             } else {
-                asked.add(name.into(), None, true)?;
+                subscription.add(name.into(), None, true)?;
             }
         }
-        request.resource_names_unsubscribe.iter().for_each(|name| asked.remove(name));
+        for name in &request.resource_names_unsubscribe {
+            subscription.remove(name);
+        }
         self.0.follow(kind)
     }
 
+    /// The next response that is due, with only the resources that changed.
     fn response(&mut self) -> Option<DeltaDiscoveryResponse> {
         let (kind, number, changed) = self.0.due()?;
         let resources = changed.into_iter().map(|one| xds::Resource {

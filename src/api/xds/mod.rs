@@ -1,7 +1,7 @@
 //! xDS: gRPC clients find services with `xds:///orders`, and Envoy gets all of them on one stream.
 //!
-//! The services are read-only views of the registry, without the node's lock. A stream has no queue: it knows which names may have
-//! changed, and reads their newest state when the client takes the next response.
+//! The services are read-only views of the registry, without the node's lock. A stream has no queue: it knows which
+//! names may have changed, and reads their newest state when the client takes the next response.
 //!
 //! - `name.rs`: the names of services.
 //! - `resource.rs`: what is sent.
@@ -79,19 +79,21 @@ struct ResourceSource {
 }
 
 impl ResourceSource {
-    /// All services that lists show.
+    /// The listed services of all namespaces, without a permission check. Empty while this node does not have all data.
     fn services(&self) -> impl Iterator<Item = ServiceKey> {
         let views = self.connections.runtime().reader().complete();
         let all = views.into_iter().flat_map(|views| views.services(None));
         all.filter(|service| service.view().listed).map(|service| ServiceKey::clone(&service.key))
     }
 
+    /// Whether a service exists and lists of services show it.
     fn is_listed(&self, service: &ServiceKey) -> bool {
         let found = self.connections.runtime().reader().service(service);
         found.is_ok_and(|found| found.is_some_and(|(_, view)| view.listed))
     }
 
-    /// The encoded endpoints of a service. They are encoded once for all streams. Empty if the service does not exist.
+    /// The callable instances of a service as encoded xDS endpoints, cached for all streams until the service changes.
+    /// Empty if the service does not exist, or cannot be read now.
     fn endpoints(&self, service: &ServiceKey) -> Bytes {
         let Ok(Some((_, view))) = self.connections.runtime().reader().service(service) else { return Bytes::new() };
         if let Some((revision, endpoints)) = self.encoded.lock().get(service)
@@ -117,7 +119,7 @@ pub(crate) struct Xds {
 }
 
 impl Xds {
-    /// The service for [`served_path`].
+    /// Creates the gRPC server for xDS, which answers the paths that [`served_path`] returns.
     pub(crate) fn service(
         connections: Arc<Connections>,
         group: Arc<dyn Consensus>,
@@ -128,7 +130,8 @@ impl Xds {
         AggregatedDiscoveryServiceServer::new(Self { source, group, streams })
     }
 
-    /// Authorizes a client, and waits until this node has the lists of the cluster. Until then clients go on with what they have.
+    /// Admits a new xDS stream: waits until this node has loaded all data, authorizes the client, and counts the stream
+    /// against its quota until the guard is dropped. During the wait, clients go on with the endpoints that they have.
     async fn authorize<T>(&self, request: &Request<T>) -> Result<(XdsClient, StreamGuard), Status> {
         let connection =
             request.extensions().get::<Arc<Connection>>().ok_or_else(|| Status::internal("no connection"))?;

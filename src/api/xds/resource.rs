@@ -1,7 +1,8 @@
 //! Builds the xDS resources: a listener, a cluster and the endpoints for each name.
 //!
-//! Listeners and clusters depend on the name only. So they always exist, and are never taken back. What changes is in the
-//! endpoints. Clients fail at once for a service without endpoints, and would wait 15 s for a listener that does not exist.
+//! Listeners and clusters depend on the name only. So they always exist, and are never taken back. What changes is in
+//! the endpoints. Clients fail at once for a service without endpoints, and would wait 15 s for a listener that does
+//! not exist.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -59,6 +60,7 @@ const CONNECTION_MANAGER: &str =
     "type.googleapis.com/envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager";
 const HTTP_OPTIONS: &str = "type.googleapis.com/envoy.extensions.upstreams.http.v3.HttpProtocolOptions";
 
+/// Packs a message into a protobuf `Any` with this type URL.
 fn any(type_url: &str, message: &impl Message) -> Any {
     Any { type_url: type_url.to_owned(), value: message.encode_to_vec().into() }
 }
@@ -68,7 +70,8 @@ fn cluster_of(asked: &str) -> String {
     name::service(asked).map_or_else(|_| asked.to_owned(), |service| name::of(&service))
 }
 
-/// A listener with exactly the name that a client asked for.
+/// Builds the xDS listener with exactly the name `asked`. It routes all calls to the cluster of the service with that
+/// name.
 pub fn listener(asked: &str) -> Any {
     let path = route_match::PathSpecifier::Prefix(String::new());
     let route = Route {
@@ -87,7 +90,8 @@ pub fn listener(asked: &str) -> Any {
     any(ResourceType::Listener.type_url(), &Listener { name: asked.into(), api_listener })
 }
 
-/// A cluster whose endpoints come over the same stream. Envoy uses HTTP/2 for it, and calls no unhealthy endpoints.
+/// Builds the xDS cluster with the name `asked`, whose endpoints come over the same stream. Envoy uses HTTP/2 for it,
+/// and calls no unhealthy endpoints.
 pub fn cluster(asked: &str) -> Any {
     let specifier = config_source::ConfigSourceSpecifier::Ads(AggregatedConfigSource {});
     let source = ConfigSource { config_source_specifier: Some(specifier), resource_api_version: 2 };
@@ -104,7 +108,8 @@ pub fn cluster(asked: &str) -> Any {
     any(ResourceType::Cluster.type_url(), &cluster)
 }
 
-/// The encoded endpoints of a service, without the name of the cluster.
+/// Encodes instances as a `ClusterLoadAssignment` without a cluster name, with one locality for each weight. Leaves out
+/// host names and repeated addresses, which clients refuse, and all beyond `limits::XDS_ENDPOINTS`.
 pub(super) fn endpoints<'a>(instances: impl Iterator<Item = &'a Instance>) -> Bytes {
     let mut known = BTreeSet::new();
     let mut by_weight: BTreeMap<u32, Vec<(IpAddr, u16)>> = BTreeMap::new();
@@ -123,7 +128,8 @@ pub(super) fn endpoints<'a>(instances: impl Iterator<Item = &'a Instance>) -> By
     ClusterLoadAssignment { cluster_name: String::new(), endpoints: localities.collect() }.encode_to_vec().into()
 }
 
-/// Endpoints of the same weight. gRPC clients use only the weight of the locality, and Envoy only those of the endpoints.
+/// Builds the xDS locality `weight-{name}` for endpoints that each have `weight`. Its own weight is their sum, because
+/// gRPC clients use only the weight of the locality, and Envoy only those of the endpoints.
 fn locality(weight: u32, name: u32, mut endpoints: Vec<(IpAddr, u16)>) -> LocalityLbEndpoints {
     endpoints.sort_unstable();
     let together = weight.saturating_mul(u32::try_from(endpoints.len()).unwrap_or(u32::MAX));
@@ -141,7 +147,7 @@ fn locality(weight: u32, name: u32, mut endpoints: Vec<(IpAddr, u16)>) -> Locali
     }
 }
 
-/// The endpoints as a resource with the name that a client asked for.
+/// Builds the EDS resource for the cluster `asked` from `endpoints`, an encoded `ClusterLoadAssignment` without a name.
 pub fn assignment(asked: &str, endpoints: &Bytes) -> Any {
     // Encoded messages can be concatenated. So the endpoints are encoded once for all clients.
     let mut value = ClusterLoadAssignment { cluster_name: asked.into(), endpoints: Vec::new() }.encode_to_vec();

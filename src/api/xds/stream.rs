@@ -17,6 +17,7 @@ pub(super) trait XdsVariant: Send + 'static {
 
     fn client(&mut self) -> &mut XdsClient;
 
+    /// Applies a request of the client to its subscriptions.
     fn take(&mut self, request: Self::Request) -> Result<(), TooManyNamesError>;
 
     /// The next response, if one is due.
@@ -43,6 +44,7 @@ pub(super) fn respond<F: XdsVariant>(
     }))
 }
 
+/// Handles requests and changes of services until a response is due. `None` when the client ends or breaks the stream.
 async fn next<F: XdsVariant>(
     variant: &mut F,
     requests: &mut Streaming<F::Request>,

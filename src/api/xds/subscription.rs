@@ -12,6 +12,8 @@ use crate::xds::resource::ResourceType;
 pub struct XdsSubscription {
     /// Each name, with the version that the client has. None if it must get an answer.
     names: BTreeMap<CompactString, Option<u64>>,
+    /// The total length of `names`.
+    name_bytes: usize,
     /// Names that may have changed since the last response.
     due: BTreeSet<CompactString>,
     /// Whether the client wants everything. Only Envoy asks for that, and only for clusters.
@@ -26,11 +28,13 @@ pub struct XdsSubscription {
 
 /// The client asks for too many names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("one stream may have {most} names, and this would be more", most = limits::XDS_NAMES)]
+#[error("one stream may have {count} names of {bytes} bytes in all", count = limits::XDS_NAMES, bytes = limits::XDS_NAME_BYTES)]
 pub struct TooManyNamesError;
 
 impl XdsSubscription {
-    /// Handles a request that has all names (state of the world). `nonce` is that of the response that it answers.
+    /// Replaces the subscribed names by those of a state-of-the-world request, and marks new ones as due. The request
+    /// is ignored unless its `nonce` is that of the last response, or empty as in a first request. A first request
+    /// without names subscribes to everything, except for endpoints.
     pub fn set(&mut self, kind: ResourceType, nonce: &str, names: Vec<String>) -> Result<(), TooManyNamesError> {
         let is_first = nonce.is_empty();
         if !is_first && nonce != self.last.to_string() {
@@ -43,8 +47,12 @@ impl XdsSubscription {
         if is_same && !is_first {
             return Ok(());
         }
-        let gone: Vec<CompactString> = self.names.keys().filter(|name| !names.contains(*name)).cloned().collect();
-        gone.iter().for_each(|name| self.remove(name));
+        // The node has added the names of a wildcard subscription, so the client does not repeat them.
+        let gone: Vec<CompactString> =
+            self.names.keys().filter(|name| !self.everything && !names.contains(*name)).cloned().collect();
+        for name in &gone {
+            self.remove(name);
+        }
         for name in names {
             self.add(name, None, is_first)?;
         }
@@ -52,7 +60,8 @@ impl XdsSubscription {
         Ok(())
     }
 
-    /// Adds a name. If the client has it already, it gets an answer only if `again`.
+    /// Subscribes to a name, of which the client has `version`, and marks it as due. A name that is subscribed already
+    /// is left alone unless `again`.
     pub(super) fn add(
         &mut self,
         name: CompactString,
@@ -60,19 +69,23 @@ impl XdsSubscription {
         again: bool,
     ) -> Result<(), TooManyNamesError> {
         if !self.names.contains_key(&name) || again {
-            if self.names.len() >= limits::XDS_NAMES {
+            if self.names.len() >= limits::XDS_NAMES || self.name_bytes + name.len() > limits::XDS_NAME_BYTES {
                 return Err(TooManyNamesError);
             }
-            self.names.insert(name.clone(), version);
+            if self.names.insert(name.clone(), version).is_none() {
+                self.name_bytes += name.len();
+            }
             self.moved.insert(name.clone(), true);
             self.due.insert(name);
         }
         Ok(())
     }
 
-    /// The client does not want it any more.
+    /// Unsubscribes from a name.
     pub(super) fn remove(&mut self, name: &str) {
-        self.names.remove(name);
+        if self.names.remove(name).is_some() {
+            self.name_bytes -= name.len();
+        }
         self.due.remove(name);
         self.moved.insert(name.into(), false);
     }
@@ -82,24 +95,24 @@ impl XdsSubscription {
         std::mem::take(&mut self.moved)
     }
 
-    /// Something that a name stands for may have changed.
+    /// Marks a subscribed name as due, because its resource may have changed.
     pub(super) fn changed(&mut self, name: &str) {
         if self.names.contains_key(name) {
             self.due.insert(name.into());
         }
     }
 
-    /// The next response has all names.
+    /// Clears the due names, because the caller sends a response with all resources.
     pub(super) fn answer_all(&mut self) {
         self.due.clear();
     }
 
-    /// Whether the client wants it.
+    /// Whether the client subscribes to this name.
     pub(super) fn has(&self, name: &str) -> bool {
         self.names.contains_key(name)
     }
 
-    /// All names.
+    /// The names that the client subscribes to.
     pub(super) fn names(&self) -> impl Iterator<Item = &CompactString> {
         self.names.keys()
     }
@@ -116,7 +129,7 @@ impl XdsSubscription {
         Some((name, version))
     }
 
-    /// The client gets this version of a name.
+    /// Records that this version of a resource is sent to the client.
     pub(super) fn sent(&mut self, name: &str, version: u64) {
         if let Some(known) = self.names.get_mut(name) {
             *known = Some(version);
@@ -157,6 +170,26 @@ mod tests {
         asked.last = 1;
         asked.set(ResourceType::Cluster, "1", Vec::new()).expect("few");
         assert!(!asked.everything && asked.names().next().is_none(), "none any more");
+    }
+
+    #[test]
+    fn an_ack_keeps_the_names_of_a_wildcard_subscription() {
+        let mut asked = XdsSubscription::default();
+        asked.set(ResourceType::Cluster, "", Vec::new()).expect("few");
+        asked.add("a".into(), None, false).expect("few");
+        asked.last = 1;
+        asked.set(ResourceType::Cluster, "1", Vec::new()).expect("few");
+        assert!(asked.has("a"));
+    }
+
+    #[test]
+    fn the_length_of_all_names_is_limited() {
+        let mut asked = XdsSubscription::default();
+        let long = CompactString::from("a".repeat(limits::XDS_NAME_BYTES));
+        asked.add(long.clone(), None, false).expect("fits");
+        assert_eq!(asked.add("b".into(), None, false), Err(TooManyNamesError));
+        asked.remove(&long);
+        assert_eq!(asked.add("b".into(), None, false), Ok(()));
     }
 
     #[test]

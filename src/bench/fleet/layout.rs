@@ -9,6 +9,7 @@ pub(super) struct ClientRole {
     pub(super) subscribes: BTreeSet<usize>,
 }
 
+/// Assigns each client the service that it publishes and the services that it subscribes to, the same in each run.
 /// Sizes and popularity follow Zipf's law with the exponent 0.5. `subscriptions` must be at most `services`.
 pub(super) fn roles(clients: usize, services: usize, subscriptions: usize) -> Vec<ClientRole> {
     let mut total = 0.0;

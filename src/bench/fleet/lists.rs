@@ -9,7 +9,8 @@ use compact_str::CompactString;
 use parking_lot::{Mutex, RwLock};
 use roster_chaos::client::{CallCounters, ListedService};
 
-/// The numbers of the running clients, by the service that they publish. An instance has the number of its client as its version.
+/// The numbers of the running clients, by the service that they publish. An instance has the number of its client as
+/// its version.
 #[derive(Default)]
 pub(super) struct RunningClients(pub(super) RwLock<BTreeMap<CompactString, BTreeSet<u32>>>);
 
@@ -26,7 +27,8 @@ impl HeldLists {
         Self { lists: Mutex::default(), running, tally }
     }
 
-    /// Takes a list if it is newer, as SDKs do. It is wrong if it has lost the instance of a running client.
+    /// Stores a received list if it is newer than the held one, as SDKs do. Counts a wrong answer if the instance of a
+    /// running client has vanished from it.
     pub(super) fn offer(&self, offered: &ListedService) {
         let numbers = offered.hosts.iter().map(|host| host.metadata.version.parse().unwrap_or(u32::MAX));
         let mut numbers: Vec<u32> = numbers.collect();
@@ -40,12 +42,15 @@ impl HeldLists {
         if let Some(missing) = held.iter().filter(|number| numbers.binary_search(number).is_err()).find(runs) {
             self.tally.wrong(&format!("{}: the instance of the running client {missing} vanished", offered.name));
         }
-        (*stamp, *held) = (offered.last_ref_time, numbers);
+        *stamp = offered.last_ref_time;
+        *held = numbers;
     }
 
-    /// A service whose list does not have exactly the instances of the running clients.
+    /// The first service whose held list does not have exactly the instances of the running clients. `None` if all
+    /// lists are right.
     pub(super) fn outdated(&self) -> Option<CompactString> {
-        let (lists, running) = (self.lists.lock(), self.running.0.read());
+        let lists = self.lists.lock();
+        let running = self.running.0.read();
         let differs = |name, held: &Vec<u32>| !running.get(name).into_iter().flatten().eq(held);
         lists.iter().find(|(name, (_, held))| differs(*name, held)).map(|(name, _)| name.clone())
     }

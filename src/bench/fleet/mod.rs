@@ -1,7 +1,8 @@
-//! `roster bench fleet`: the life of a fleet of microservices on a temporary cluster of three nodes.
+//! `roster bench fleet`: the incarnation of a fleet of microservices on a temporary cluster of three nodes.
 //!
-//! Each client registers one instance and subscribes to some services (`layout.rs`). The phases are a cold start, rest, a rolling
-//! update of the largest service, and `kill -9` of the leader. Each lasts until all lists are right (`lists.rs`).
+//! Each client registers one instance and subscribes to some services (`layout.rs`). The phases are a cold start, rest,
+//! a rolling update of the largest service, and `kill -9` of the leader. Each lasts until all lists are right
+//! (`lists.rs`).
 
 mod layout;
 mod lists;
@@ -57,6 +58,7 @@ pub struct FleetWorkload {
     against: Option<PathBuf>,
 }
 
+/// Measures the fleet on a new temporary cluster for each binary: that of `--against`, and then this one.
 pub async fn run(session: &BenchSession, args: &FleetWorkload) -> Result<Vec<RunResult>> {
     ensure!(args.clients > 0 && args.services > 0, "--clients and --services must be at least 1");
     ensure!(args.subscriptions <= args.services, "--subscriptions must be at most --services");
@@ -66,14 +68,16 @@ pub async fn run(session: &BenchSession, args: &FleetWorkload) -> Result<Vec<Run
         let mut nodes = TemporaryCluster::start(binary, NODES, &std::env::temp_dir(), &[])?;
         let mut own = session.again(runs.len());
         own.target = BenchTarget::parse(&nodes.addresses(), nodes.pids(), session.target.timeout)?;
-        runs.push(live(&own, args, &mut nodes).await?.headed(binary.display().to_string()));
+        runs.push(run_phases(&own, args, &mut nodes).await?.headed(binary.display().to_string()));
     }
     Ok(runs)
 }
 
-/// Raises the limit of open files, which the nodes inherit.
+/// Raises the soft limit of open files, which the nodes inherit, so that it suffices for `clients` connections. Fails
+/// if the hard limit is too low.
 fn allow_open_files(clients: usize) -> Result<()> {
-    let (limit, needed) = (getrlimit(Resource::Nofile), (clients + clients / 8 + 512) as u64);
+    let limit = getrlimit(Resource::Nofile);
+    let needed = (clients + clients / 8 + 512) as u64;
     if limit.current.is_none_or(|current| current >= needed) {
         return Ok(());
     }
@@ -82,12 +86,15 @@ fn allow_open_files(clients: usize) -> Result<()> {
     })
 }
 
-async fn live(session: &BenchSession, args: &FleetWorkload, nodes: &mut TemporaryCluster) -> Result<RunResult> {
+/// Takes a fleet through cold start, rest, a rolling update and the kill of the leader, and returns the figures of each
+/// phase.
+async fn run_phases(session: &BenchSession, args: &FleetWorkload, nodes: &mut TemporaryCluster) -> Result<RunResult> {
     raft_status::settled(session).await?;
     let statuses = raft_status::of_all(session).await?;
     let leader = statuses.iter().position(|status| status.leads).context("the cluster lost its leader")?;
     let supervisor = Supervisor::start(session, leader, statuses[leader].term);
-    let (whole, mut fleet) = (session.meter()?, Fleet::new(session, args.wait, leader));
+    let whole = session.meter()?;
+    let mut fleet = Fleet::new(session, args.wait, leader);
 
     let phase = fleet.begin("cold_start")?;
     let numbers = fleet.launch(layout::roles(args.clients, args.services, args.subscriptions));
@@ -104,7 +111,9 @@ async fn live(session: &BenchSession, args: &FleetWorkload, nodes: &mut Temporar
         let new = fleet.launch(step.iter().map(|number| fleet.clients[number].role.clone()).collect());
         fleet.connect(new).await?;
         fleet.converge().await;
-        step.iter().for_each(|number| fleet.stop(*number));
+        for number in step {
+            fleet.stop(*number);
+        }
         fleet.converge().await;
     }
     fleet.end(&phase).await?;
@@ -118,7 +127,9 @@ async fn live(session: &BenchSession, args: &FleetWorkload, nodes: &mut Temporar
     fleet.end(&phase).await?;
 
     let mut run = session.result(0, &whole.read());
-    fleet.figures.iter().for_each(|(name, value)| run.figure(name, *value));
+    for (name, value) in &fleet.figures {
+        run.figure(name, *value);
+    }
     Ok(run)
 }
 
@@ -151,10 +162,19 @@ struct PhaseStart {
 
 impl<'a> Fleet<'a> {
     fn new(session: &'a BenchSession, wait: Duration, leader: usize) -> Self {
-        let (leader_tally, clients, running, figures) = Default::default();
-        Self { session, wait, nodes: (0..NODES).collect(), leader, leader_tally, clients, running, figures }
+        Self {
+            session,
+            wait,
+            nodes: (0..NODES).collect(),
+            leader,
+            leader_tally: Arc::default(),
+            clients: BTreeMap::new(),
+            running: Arc::default(),
+            figures: Vec::new(),
+        }
     }
 
+    /// The numbers of the clients for which `matches` is true.
     fn numbers(&self, matches: impl Fn(&FleetClient) -> bool) -> Vec<u32> {
         self.clients.iter().filter(|(_, client)| matches(client)).map(|(number, _)| *number).collect()
     }
@@ -171,6 +191,7 @@ impl<'a> Fleet<'a> {
         (first..).zip(roles).map(add).collect()
     }
 
+    /// Disconnects a client. It first stops counting as running, so that the removal of its instance is no error.
     fn stop(&mut self, number: u32) {
         let client = &self.clients[&number];
         self.running.0.write().entry(self.session.service(client.role.publishes).into()).or_default().remove(&number);
@@ -180,9 +201,11 @@ impl<'a> Fleet<'a> {
     /// Has these clients connect to the living nodes and register, and then has them subscribe.
     async fn connect(&mut self, numbers: Vec<u32>) -> Result<()> {
         let register = |(turn, number): (usize, u32)| {
-            let (client, node) = (&self.clients[&number], self.nodes[turn % self.nodes.len()]);
+            let client = &self.clients[&number];
+            let node = self.nodes[turn % self.nodes.len()];
             let tally = if node == self.leader { &self.leader_tally } else { &self.session.tally }.clone();
-            let (address, lists) = (self.session.target.node(node).address.clone(), client.lists.clone());
+            let address = self.session.target.node(node).address.clone();
+            let lists = client.lists.clone();
             let service = self.session.service(client.role.publishes);
             async move {
                 let connection = NacosClient::connect(&address, tally.clone(), on_push(lists, tally)).await?;
@@ -205,7 +228,8 @@ impl<'a> Fleet<'a> {
         };
         for (number, node, connection) in self.run_all(registered.into_iter().map(subscribe)).await? {
             let client = self.clients.get_mut(&number).expect("it was launched");
-            (client.node, client.connection) = (node, Some(connection));
+            client.node = node;
+            client.connection = Some(connection);
         }
         Ok(())
     }
@@ -215,8 +239,8 @@ impl<'a> Fleet<'a> {
         &self,
         calls: impl Iterator<Item = impl Future<Output = Result<T, CallError>> + Send + 'static>,
     ) -> Result<Vec<T>> {
-        let (mut running, mut done) =
-            (stream::iter(calls).map(tokio::spawn).buffer_unordered(STARTING_AT_ONCE), Vec::new());
+        let mut running = stream::iter(calls).map(tokio::spawn).buffer_unordered(STARTING_AT_ONCE);
+        let mut done = Vec::new();
         while let Some(result) = running.next().await {
             done.push(result.context("the task of a client panicked")??);
             self.session.progress.inc(1);
@@ -238,15 +262,20 @@ impl<'a> Fleet<'a> {
         }
     }
 
-    /// Counts what went wrong on connections to the leader so far.
+    /// Adds the distinct failures so far on connections to the leader to the errors of the run. Call it just before the
+    /// leader is killed, because later failures there are expected.
     fn count_leader_failures(&self) {
-        self.leader_tally.notes().iter().for_each(|note| self.session.tally.error(note));
+        for note in &self.leader_tally.notes() {
+            self.session.tally.error(note);
+        }
     }
 
+    /// The process ids of the nodes that have not been killed.
     fn pids(&self) -> Vec<u32> {
         self.nodes.iter().map(|node| self.session.target.pids[*node]).collect()
     }
 
+    /// The bytes of all responses and pushes that the clients have received so far.
     fn received_bytes(&self) -> u64 {
         [self.session.tally.counts(), self.leader_tally.counts()]
             .iter()
@@ -254,11 +283,13 @@ impl<'a> Fleet<'a> {
             .sum()
     }
 
+    /// Starts to measure a phase. Pass the result to [`Self::end`].
     fn begin(&self, name: &'static str) -> Result<PhaseStart> {
         self.session.phase(name, 0);
         Ok(PhaseStart { name, meter: ResourceMeter::start(&self.pids())?, bytes: self.received_bytes() })
     }
 
+    /// Waits until all lists are right, and records the duration, CPU time, traffic and peak memory of the phase.
     async fn end(&mut self, phase: &PhaseStart) -> Result<()> {
         self.converge().await;
         let usage = phase.meter.read();
@@ -278,6 +309,7 @@ impl<'a> Fleet<'a> {
     }
 }
 
+/// The callback that checks each push and stores it in the lists of a client.
 fn on_push(lists: Arc<HeldLists>, tally: Arc<CallCounters>) -> PushCallback {
     Arc::new(move |push| match push.view() {
         Ok(list) => lists.offer(&list),

@@ -23,14 +23,18 @@ pub(super) struct Supervisor {
 }
 
 impl Supervisor {
-    /// `leader` is the number of the node that leads in `term`.
+    /// Starts a task for each node that polls its view of the cluster. `leader` is the number of the node that leads in
+    /// `term`.
     pub(super) fn start(session: &BenchSession, leader: usize, term: Option<u64>) -> Self {
         let is_killed = Arc::new(AtomicBool::new(false));
         let watch = |(node, mut caller): (usize, HttpCaller)| {
-            let (is_killed, tally) = (is_killed.clone(), session.tally.clone());
-            let (name, victim) = (session.target.node(node).name.clone(), session.target.node(leader).name.clone());
+            let is_killed = is_killed.clone();
+            let tally = session.tally.clone();
+            let name = session.target.node(node).name.clone();
+            let victim = session.target.node(leader).name.clone();
             async move {
-                let (mut suspects, mut terms) = (BTreeSet::new(), BTreeSet::from([term]));
+                let mut suspects = BTreeSet::new();
+                let mut terms = BTreeSet::from([term]);
                 loop {
                     let status = RaftStatus::of(&mut caller).await;
                     let is_killed = is_killed.load(SeqCst);
@@ -40,8 +44,9 @@ impl Supervisor {
                         Ok(status) => {
                             let living = status.not_up.into_iter().filter(|other| !is_killed || *other != victim);
                             let now: BTreeSet<String> = living.collect();
-                            now.difference(&suspects)
-                                .for_each(|other| tally.wrong(&format!("{name} suspects {other}")));
+                            for other in now.difference(&suspects) {
+                                tally.wrong(&format!("{name} suspects {other}"));
+                            }
                             suspects = now;
                             // An election may need several terms, so only those with a leader count.
                             if status.knows_leader
@@ -60,7 +65,7 @@ impl Supervisor {
         Self { is_killed, _tasks: tasks }
     }
 
-    /// To be called before the leader is killed.
+    /// Call before the leader is killed. From then on, suspicion of the leader and one election are no errors.
     pub(super) fn expect_kill(&self) {
         self.is_killed.store(true, SeqCst);
     }

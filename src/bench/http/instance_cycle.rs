@@ -9,7 +9,8 @@ use crate::http::message::HttpInstance;
 
 const PORT: u16 = 8080;
 
-/// An instance with the metadata of a round. Versions always have seven digits, so all requests have the same size.
+/// Builds the instance `number`, in one of the services `names`, with `round` as the version in its metadata. Versions
+/// always have seven digits, so all requests have the same size.
 pub(crate) fn publication(names: &[String], number: usize, round: u64) -> HttpInstance {
     let instance = ClientInstance::new(number, PORT, 1_000_000 + round);
     HttpInstance { service: names[number % names.len()].clone(), instance }
@@ -30,7 +31,8 @@ impl InstanceCycle {
         Self { names: Arc::clone(names), first: caller, step: callers, count, next: caller, round: 0 }
     }
 
-    /// The next instance. After the last comes the first again; if `changes` is set, it gets other metadata.
+    /// This caller's next instance. After the last it starts over, and if `changes` is set, all instances of the new
+    /// round get a new version in their metadata.
     pub(crate) fn next(&mut self, changes: bool) -> HttpInstance {
         let publication = publication(&self.names, self.next, self.round);
         self.next += self.step;

@@ -67,6 +67,7 @@ impl HttpRequest {
 }
 
 impl HttpInstance {
+    /// The request that registers the instance as ephemeral.
     pub(crate) fn register(&self) -> HttpRequest {
         let metadata = serde_json::to_string(&self.instance.metadata).expect("texts only");
         let more = [
@@ -80,7 +81,7 @@ impl HttpInstance {
         ask(Method::POST, "/v1/ns/instance", &self.address(&more))
     }
 
-    /// Registers a persistent instance. API v2 is used for that.
+    /// The request that registers the instance as persistent, over the v2 API.
     pub(crate) fn persist(&self) -> HttpRequest {
         let metadata = serde_json::to_string(&self.instance.metadata).expect("texts only");
         let mut query = Serializer::new(String::new());
@@ -96,10 +97,12 @@ impl HttpInstance {
         ask(Method::DELETE, "/v1/ns/instance", &self.address(&more))
     }
 
+    /// A heartbeat that names only the address of the instance.
     pub(crate) fn light_beat(&self) -> HttpRequest {
         ask(Method::PUT, "/v1/ns/instance/beat", &self.address(&[("clusterName", "DEFAULT")]))
     }
 
+    /// A heartbeat with the whole instance in its body, as old clients send it.
     pub(crate) fn full_beat(&self) -> HttpRequest {
         let info = BeatInfo {
             port: self.instance.port,
@@ -117,6 +120,7 @@ impl HttpInstance {
         HttpRequest { form: form.into(), ..self.light_beat() }
     }
 
+    /// The query string that identifies the instance, followed by `more`.
     fn address(&self, more: &[(&str, &str)]) -> String {
         let mut query = service_query(&self.service);
         query.append_pair("ip", &self.instance.ip).append_pair("port", &self.instance.port.to_string());
@@ -124,7 +128,7 @@ impl HttpInstance {
     }
 }
 
-/// Queries the instances of a service.
+/// The request that queries the instances of a service, without subscribing.
 pub(crate) fn list(service: &str, healthy_only: bool) -> HttpRequest {
     let healthy_only = if healthy_only { "true" } else { "false" };
     let mut query = service_query(service);
@@ -132,22 +136,22 @@ pub(crate) fn list(service: &str, healthy_only: bool) -> HttpRequest {
     ask(Method::GET, "/v1/ns/instance/list", &query.extend_pairs(more).finish())
 }
 
-/// Asks a Roster node for the state of its cluster.
+/// The request for the state of a Roster node's cluster.
 pub fn cluster() -> HttpRequest {
     HttpRequest { method: Method::GET, target: "/roster/v1/cluster".into(), form: Bytes::new() }
 }
 
-/// Asks for the Prometheus metrics.
+/// The request for the Prometheus metrics.
 pub fn metrics() -> HttpRequest {
     HttpRequest { method: Method::GET, target: METRICS.into(), form: Bytes::new() }
 }
 
-/// Asks whether a node is ready.
+/// The request for the readiness probe.
 pub(crate) fn ready() -> HttpRequest {
     HttpRequest { method: Method::GET, target: "/v2/console/health/readiness".into(), form: Bytes::new() }
 }
 
-/// Logs in.
+/// The request that exchanges a user's password for a token.
 pub(crate) fn login(user: &str, password: &str) -> HttpRequest {
     let form = Serializer::new(String::new()).append_pair("username", user).append_pair("password", password).finish();
     HttpRequest { method: Method::POST, target: "/v1/auth/login".into(), form: form.into() }
@@ -178,12 +182,14 @@ pub(crate) fn grouped(service: &str) -> String {
     format!("{GROUP}@@{service}")
 }
 
+/// Begins a query string with the namespace and the grouped name of a service.
 fn service_query(service: &str) -> Serializer<'static, String> {
     let mut query = Serializer::new(String::new());
     query.append_pair("namespaceId", NAMESPACE).append_pair("serviceName", &grouped(service));
     query
 }
 
+/// Builds a request with a query string and without a body.
 fn ask(method: Method, path: &str, query: &str) -> HttpRequest {
     HttpRequest { method, target: format!("{path}?{query}"), form: Bytes::new() }
 }

@@ -1,7 +1,7 @@
 //! A caller with one HTTP/1.1 connection that is kept open, and one request at a time.
 //!
-//! A call fails when its timeout is over or the status is not 200. Calls are never repeated, because that would hide errors.
-//! After a failed call the next one opens a new connection.
+//! A call fails when its timeout is over or the status is not 200. Calls are never repeated, because that would hide
+//! errors. After a failed call the next one opens a new connection.
 
 pub(crate) mod instance_cycle;
 pub(crate) mod message;
@@ -40,6 +40,7 @@ impl HttpLoad {
         Ok(())
     }
 
+    /// Creates one caller for each of `--connections`, spread over the nodes.
     pub(crate) fn callers(&self, session: &BenchSession) -> Vec<HttpCaller> {
         (0..self.connections).map(|number| HttpCaller::new(session, number)).collect()
     }
@@ -73,20 +74,25 @@ impl HttpCaller {
         (0..session.target.size()).map(|number| Self::new(session, number)).collect()
     }
 
-    /// Sends the request and returns the body of the response.
+    /// Sends the request and returns the body of the response. Fails after the timeout, or if the status is not 200.
+    /// Never retries.
     pub async fn call(&mut self, ask: HttpRequest) -> Result<Bytes, CallError> {
-        let (method, timeout) = (ask.method.clone(), self.timeout);
+        let method = ask.method.clone();
+        let timeout = self.timeout;
         let answered = time::timeout(timeout, self.exchange(ask)).await;
         answered.unwrap_or_else(|_| Err(CallError::Failed(format!("{method}: no reply in {timeout:?}"))))
     }
 
+    /// Sends a request over the open connection, or over a new connection, without a timeout. Returns the body if the
+    /// status is 200.
     async fn exchange(&mut self, ask: HttpRequest) -> Result<Bytes, CallError> {
         // The connection is put back only after a complete response, so a call that fails or is cancelled closes it.
         let mut sender = match self.sender.take().filter(|sender| !sender.is_closed()) {
             Some(sender) => sender,
             None => self.connect().await?,
         };
-        let (method, request) = (ask.method.clone(), self.request(ask)?);
+        let method = ask.method.clone();
+        let request = self.request(ask)?;
         let failed = |error: hyper::Error| CallError::Failed(format!("{method}: {}", chain(error)));
         sender.ready().await.map_err(failed)?;
         let answer = sender.send_request(request).await.map_err(failed)?;
@@ -100,6 +106,7 @@ impl HttpCaller {
         Err(CallError::Refused { status: status.as_u16(), text: String::from_utf8_lossy(&body).into_owned() })
     }
 
+    /// Opens an HTTP/1.1 connection to the node.
     async fn connect(&self) -> Result<SendRequest<Full<Bytes>>, CallError> {
         let failed = |error: anyhow::Error| CallError::Failed(format!("connect to {}: {}", self.address, chain(error)));
         let socket = TcpStream::connect(&self.address).await.map_err(|error| failed(error.into()))?;
@@ -110,6 +117,7 @@ impl HttpCaller {
         Ok(sender)
     }
 
+    /// Completes a request with the context path, the host, the token and the content type.
     fn request(&self, ask: HttpRequest) -> Result<Request<Full<Bytes>>, CallError> {
         let uri = ask.uri(&self.context);
         let mut request = Request::builder().method(ask.method).uri(uri).header(HOST, &self.address);
@@ -132,7 +140,8 @@ impl HttpCaller {
     }
 }
 
-/// Does `count` steps, divided among the callers. Each caller does one after the other. Stops at the first error.
+/// Calls `act` for each number below `count`, with the numbers divided among the `callers`, which work concurrently.
+/// Shows the progress under the name `phase`. Stops at the first error.
 pub(crate) async fn each<F>(
     session: &BenchSession,
     phase: &'static str,
@@ -147,7 +156,8 @@ where
     let mut running = JoinSet::new();
     let step = callers.len();
     for (first, mut caller) in callers.into_iter().enumerate() {
-        let (act, progress) = (act.clone(), session.progress.clone());
+        let act = act.clone();
+        let progress = session.progress.clone();
         running.spawn(async move {
             for number in (first..count).step_by(step) {
                 caller = act(number, caller).await?;

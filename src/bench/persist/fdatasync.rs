@@ -33,9 +33,11 @@ impl DiskSpeed {
         measured
     }
 
+    /// Appends to the file at `path` and syncs it repeatedly for [`DURATION`], and records each latency.
     fn measure_at(path: &Path) -> Result<Self> {
         let mut file = OpenOptions::new().append(true).create(true).open(path)?;
-        let (mut each, began) = (latencies(), Instant::now());
+        let mut each = latencies();
+        let began = Instant::now();
         while began.elapsed() < DURATION {
             let asked = Instant::now();
             file.write_all(&BYTES)?;
@@ -50,6 +52,7 @@ impl DiskSpeed {
         self.each.value_at_quantile(0.5) as f64
     }
 
+    /// Adds the rate and the latencies of `fdatasync` to a result.
     pub(crate) fn report(&self, run: &mut RunResult) {
         run.figure("fdatasync_per_second", per(self.each.len() as f64, self.seconds));
         run.percentiles("fdatasync", &self.each);

@@ -1,7 +1,7 @@
 //! `roster bench persist`: writes persistent instances over HTTP, with several numbers of writers one after the other.
 //!
-//! Each writer has its own connection and makes one write at a time. Each write changes something. Before each run the speed of
-//! `fdatasync` on the same disk is measured. Snapshots and purges of the log during a run are counted.
+//! Each writer has its own connection and makes one write at a time. Each write changes something. Before each run the
+//! speed of `fdatasync` on the same disk is measured. Snapshots and purges of the log during a run are counted.
 
 mod fdatasync;
 mod load;
@@ -54,17 +54,25 @@ impl PersistWorkload {
     }
 }
 
+/// Waits for a leader, and measures persistent writes once for each number in `--writers`.
 pub async fn run(session: &BenchSession, args: &PersistWorkload) -> Result<Vec<RunResult>> {
     args.load.check()?;
     raft_status::settled(session).await?;
     let mut runs = Vec::new();
     for (number, writers) in args.load.writers.iter().enumerate() {
-        runs.push(one(&session.again(number), &args.load, &args.length, *writers).await?);
+        runs.push(measure_writers(&session.again(number), &args.load, &args.length, *writers).await?);
     }
     Ok(runs)
 }
 
-async fn one(session: &BenchSession, load: &PersistLoad, length: &RunLength, writers: usize) -> Result<RunResult> {
+/// Measures persistent writes with this number of concurrent writers. Also reports the speed of the disk, snapshots,
+/// log purges, and the memory of each node.
+async fn measure_writers(
+    session: &BenchSession,
+    load: &PersistLoad,
+    length: &RunLength,
+    writers: usize,
+) -> Result<RunResult> {
     tokio::time::sleep(SETTLE).await;
     let idle = resident(&session.target.pids)?;
     let dir = load.dir();
@@ -104,6 +112,7 @@ fn asked(statuses: &[RaftStatus], at: WriteTarget) -> Result<Vec<usize>> {
     Ok(asked)
 }
 
+/// The resident memory of each process, in bytes.
 fn resident(pids: &[u32]) -> Result<Vec<u64>> {
     pids.iter().map(|pid| Ok(ProcessStats::take(*pid)?.resident_bytes)).collect()
 }

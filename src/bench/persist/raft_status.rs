@@ -17,7 +17,7 @@ use crate::{
 const SETTLING: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(100);
 /// Pause between two reads during a measurement. It is longer, because each read costs the nodes a little.
-const LOOK: Duration = Duration::from_millis(200);
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Clone)]
 pub(crate) struct RaftStatus {
@@ -31,6 +31,7 @@ pub(crate) struct RaftStatus {
 }
 
 impl RaftStatus {
+    /// Reads the status of the caller's node from `/roster/v1/cluster`.
     pub(crate) async fn of(caller: &mut HttpCaller) -> Result<Self, CallError> {
         let body = caller.call(message::cluster()).await?;
         let cluster: Value = serde_json::from_slice(&body)
@@ -48,6 +49,7 @@ impl RaftStatus {
     }
 }
 
+/// Reads the status of each node, in the order of the nodes. Fails if any node does not answer.
 pub(crate) async fn of_all(session: &BenchSession) -> Result<Vec<RaftStatus>> {
     let mut all = Vec::new();
     for mut caller in HttpCaller::of_all(session) {
@@ -56,7 +58,8 @@ pub(crate) async fn of_all(session: &BenchSession) -> Result<Vec<RaftStatus>> {
     Ok(all)
 }
 
-/// Waits until all nodes know the leader and are ready.
+/// Waits until there is exactly one leader, and all nodes know a leader, see each other as up and are ready. Fails
+/// after [`SETTLING`].
 pub(crate) async fn settled(session: &BenchSession) -> Result<()> {
     session.phase("waiting for a leader", 0);
     let until = Instant::now() + SETTLING;
@@ -92,9 +95,11 @@ pub(crate) async fn count_snapshots(
     mut callers: Vec<HttpCaller>,
     end: CancellationToken,
 ) -> Result<(u64, u64), CallError> {
-    let (mut known, mut snapshots, mut purges) = (vec![None::<RaftStatus>; callers.len()], 0, 0);
+    let mut known = vec![None::<RaftStatus>; callers.len()];
+    let mut snapshots = 0;
+    let mut purges = 0;
     loop {
-        let last = timeout(LOOK, end.cancelled()).await.is_ok();
+        let last = timeout(SAMPLE_INTERVAL, end.cancelled()).await.is_ok();
         for (caller, known) in callers.iter_mut().zip(&mut known) {
             let now = RaftStatus::of(caller).await?;
             if let Some(before) = known.as_ref() {

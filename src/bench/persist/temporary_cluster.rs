@@ -1,5 +1,6 @@
 //! A temporary cluster for one measurement: processes of a Roster binary on free ports, with their data in a temporary
-//! directory. Dropping it stops the processes and removes the directory. The processes also stop if this process is killed.
+//! directory. Dropping it stops the processes and removes the directory. The processes also stop if this process is
+//! killed.
 
 use std::{
     fs,
@@ -19,8 +20,8 @@ pub struct TemporaryCluster {
 }
 
 impl TemporaryCluster {
-    /// Starts the nodes. `more` are additional arguments of each node. Settings can also be given as ROSTER_NAME in the
-    /// environment.
+    /// Starts `count` nodes with their data in a new directory in `below`, without waiting until they are ready. `more`
+    /// are additional arguments of each node. The nodes also inherit `ROSTER_*` settings from the environment.
     pub fn start(binary: &Path, count: usize, below: &Path, more: &[String]) -> Result<Self> {
         let ports = free_ports(count)?;
         let dir = below.join(format!("roster-bench-{}-{}", std::process::id(), ports[0]));
@@ -37,7 +38,7 @@ impl TemporaryCluster {
         Ok(own)
     }
 
-    /// Kills all nodes with SIGKILL, and starts them with their data.
+    /// Kills all nodes with SIGKILL, and starts them with their data. Does not wait until they are ready.
     pub fn restart(&mut self) -> Result<()> {
         self.nodes.clear();
         for (_, launcher) in &mut self.launchers {

@@ -1,4 +1,5 @@
-//! Writes the EndpointSlices of Services without a selector. It changes and deletes only slices with the mark of this cluster.
+//! Writes the EndpointSlices of Services without a selector. It changes and deletes only slices with the mark of this
+//! cluster.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -26,8 +27,8 @@ use crate::{
         API_SERVER, KubernetesSession, brief,
         objects::{LABEL, MANAGED_BY, ObjectName, SERVICE_NAME, ServiceBinding, parse_ip},
     },
-    remote::{BridgeError, TIMEOUT, reaching},
-    task::BEAT,
+    remote::{BridgeError, TIMEOUT, with_timeout},
+    task::CHECK_INTERVAL,
 };
 
 /// The most endpoints of a slice.
@@ -36,7 +37,8 @@ const ENDPOINTS: usize = 1_000;
 const PARALLEL: usize = 8;
 const RETRY_MILLIS: Millis = 3_000;
 
-/// The address of an instance as Kubernetes wants it. One that it refuses would block a whole slice.
+/// The IP of an instance for an EndpointSlice, or why the instance must be left out. A single address that Kubernetes
+/// refuses would block its whole slice.
 fn usable(instance: &Instance, cluster_ips: &BTreeSet<IpAddr>) -> Result<IpAddr, &'static str> {
     let ip = parse_ip(&instance.ip).ok_or("it is no IP address")?;
     let is_link_local = match ip {
@@ -53,25 +55,31 @@ fn usable(instance: &Instance, cluster_ips: &BTreeSet<IpAddr>) -> Result<IpAddr,
     }
 }
 
-/// The slices for these instances, by name, and why some instances are left out.
-fn slices<'a>(
-    (ObjectName(namespace, service), binding): (&ObjectName, &ServiceBinding),
+/// Builds the EndpointSlices that a Service should have for these instances, by name: at least one for each IP family
+/// and port. Also returns why some instances are left out. `mark` is the origin label of this cluster.
+pub(super) fn slices<'a>(
+    ObjectName(namespace, service): &ObjectName,
+    binding: &ServiceBinding,
     mark: &str,
     instances: impl Iterator<Item = &'a Instance>,
     cluster_ips: &BTreeSet<IpAddr>,
 ) -> (BTreeMap<String, EndpointSlice>, Vec<String>) {
-    let (mut groups, mut faults) = (BTreeMap::<_, BTreeSet<String>>::new(), Vec::new());
+    let mut groups = BTreeMap::<_, BTreeSet<String>>::new();
+    let mut faults = Vec::new();
     for instance in instances {
         match usable(instance, cluster_ips) {
             Ok(ip) => {
-                groups.entry((if ip.is_ipv4() { 4 } else { 6 }, instance.port)).or_default().extend([ip.to_string()]);
+                groups.entry((if ip.is_ipv4() { 4 } else { 6 }, instance.port)).or_default().insert(ip.to_string());
             }
             Err(why) => faults.push(format!("{} is left out: {why}", address(instance).host_port())),
         }
     }
     let labels = [(LABEL, "true"), (SERVICE_NAME, service), (MANAGED_BY, mark)]
         .map(|(key, value)| (key.to_owned(), value.to_owned()));
-    let (api_version, kind, name, uid) = ("v1".into(), "Service".into(), service.clone(), binding.uid.clone());
+    let api_version = "v1".into();
+    let kind = "Service".into();
+    let name = service.clone();
+    let uid = binding.uid.clone();
     let owner = OwnerReference { api_version, kind, name, uid, ..OwnerReference::default() };
     let mut all = BTreeMap::new();
     for ((family, port), ips) in groups {
@@ -105,28 +113,33 @@ fn slices<'a>(
     (all, faults)
 }
 
+/// Whether the slice in Kubernetes already has the wanted endpoints, ports and owner, and so needs no write.
 fn is_same(known: &EndpointSlice, wanted: &EndpointSlice) -> bool {
     (&known.endpoints, &known.ports) == (&wanted.endpoints, &wanted.ports)
         && wanted.owner_references().iter().all(|owner| known.owner_references().contains(owner))
 }
 
 impl KubernetesSession<'_> {
+    /// Keeps the EndpointSlices of Services without a selector equal to Roster's callable instances. Reacts to changes
+    /// on both sides, and retries failed writes. Never completes.
     pub(super) async fn export(&self) -> Result<Infallible, BridgeError> {
         let task = self.task;
-        let (_announced, mut changes) =
-            (task.runtime().reader().watch_services(), task.connections.service_watches().begin());
+        let _announced = task.runtime().reader().watch_services();
+        let mut changes = task.connections.service_watches().begin();
         changes.add_everything();
-        let (mut due, mut counts) = (DelayedTasks::default(), BTreeMap::new());
+        let mut due = DelayedTasks::default();
+        let mut counts = BTreeMap::new();
         loop {
-            let (changed, now) = (timeout(BEAT / 5, changes.changed()).await.unwrap_or_default(), task.now());
+            let changed = timeout(CHECK_INTERVAL / 5, changes.changed()).await.unwrap_or_default();
+            let now = task.now();
             {
                 let mut objects = self.objects.lock();
-                changed
-                    .iter()
-                    .filter_map(|key| objects.bound.get(key))
-                    .flatten()
-                    .for_each(|name| due.add(name.clone(), (), now));
-                std::mem::take(&mut objects.unchecked).into_iter().for_each(|name| due.add(name, (), now));
+                for name in changed.iter().filter_map(|key| objects.bound.get(key)).flatten() {
+                    due.add(name.clone(), (), now);
+                }
+                for name in std::mem::take(&mut objects.unchecked) {
+                    due.add(name, (), now);
+                }
             }
             let may_write = self.may_write();
             task.note(
@@ -153,18 +166,20 @@ impl KubernetesSession<'_> {
             }
             task.status.lock().exported = counts.values().sum();
             // Changes of a rolling update are written together.
-            sleep(BEAT / 10).await;
+            sleep(CHECK_INTERVAL / 10).await;
         }
     }
 
-    /// Two parts of a split cluster would overwrite each other's slices.
+    /// Whether this node may write slices: it has loaded the registry, and reaches a majority of the members. Otherwise
+    /// two parts of a split cluster would overwrite each other's slices.
     fn may_write(&self) -> bool {
         let peers = &self.task.runtime().cluster().peers;
         2 * peers.iter().filter(|peer| peer.state == MemberState::Up).count() >= peers.len()
             && self.task.runtime().reader().complete().is_ok()
     }
 
-    /// Returns the number of endpoints, what is wrong, and whether to try again.
+    /// Creates, updates and deletes this cluster's EndpointSlices of one Service to match the registry. Returns the
+    /// number of endpoints, the problems for the operator, and whether a write failed and must be retried.
     async fn write_slices(&self, name: &ObjectName) -> (usize, Vec<String>, bool) {
         let mark = &self.task.origin.mark;
         let (mut own, wanted, mut faults) = {
@@ -177,17 +192,19 @@ impl KubernetesSession<'_> {
                 let view = self.task.views().find(&binding.key)?.view();
                 let callable = view.callable();
                 let instances = callable.iter().map(|one| &**one).filter(|one| may_export(one, Origin::KUBERNETES));
-                Some(slices((name, binding), mark, instances, &objects.cluster_ips))
+                Some(slices(name, binding, mark, instances, &objects.cluster_ips))
             });
             let (wanted, mut faults) = wanted.unwrap_or_default();
-            // Such as those from the time when the Service had a selector. They stay ready for ever.
+            // Warn of slices that others manage, such as leftovers from when the Service had a selector. Their
+            // endpoints stay ready for ever.
             let foreign = foreign.into_iter().filter(|slice| binding.is_some() && !slice.endpoints.is_empty());
             faults.extend(
                 foreign.map(|slice| format!("{} is not from this cluster, and gets calls too", slice.name_any())),
             );
             (own.into_iter().map(|slice| (slice.name_any(), slice.clone())).collect::<BTreeMap<_, _>>(), wanted, faults)
         };
-        let (api, left_out) = (Api::<EndpointSlice>::namespaced(self.client.clone(), &name.0), faults.len());
+        let api = Api::<EndpointSlice>::namespaced(self.client.clone(), &name.0);
+        let left_out = faults.len();
         for (name, slice) in &wanted {
             if own.remove(name).is_none_or(|known| !is_same(&known, slice)) {
                 faults
@@ -203,10 +220,10 @@ impl KubernetesSession<'_> {
         (wanted.values().map(|slice| slice.endpoints.len()).sum(), faults, has_failed)
     }
 
-    /// Returns the error, for people.
+    /// Sends one change to the API server and counts it. Returns None on success, or else a message for the operator.
     async fn write<T>(&self, request: impl Future<Output = kube::Result<T>>) -> Option<String> {
         self.task.exports.increment(1);
-        match reaching(API_SERVER, TIMEOUT, async { Ok(request.await) }).await {
+        match with_timeout(API_SERVER, TIMEOUT, async { Ok(request.await) }).await {
             Ok(answer) => answer.err().map(|error| format!("Kubernetes refuses a change: {}", brief(&error))),
             Err(error) => Some(error.to_string()),
         }

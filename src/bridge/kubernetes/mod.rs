@@ -7,6 +7,8 @@
 mod drain;
 mod export;
 mod objects;
+#[cfg(test)]
+mod objects_test;
 
 use std::{collections::BTreeSet, convert::Infallible, fmt::Debug, time::Duration};
 
@@ -34,8 +36,8 @@ use tokio::{
 use self::objects::{KubernetesObjects, LABEL, ObjectChange};
 use crate::{
     KubernetesScope,
-    remote::{BridgeError, TIMEOUT, reaching},
-    task::{BEAT, BridgeTask},
+    remote::{BridgeError, TIMEOUT, with_timeout},
+    task::{BridgeTask, CHECK_INTERVAL},
 };
 
 /// Everything is listed anew this often. After a restore of etcd, a watch skips changes without an error.
@@ -53,10 +55,11 @@ struct KubernetesSession<'a> {
     pods_changed: Notify,
 }
 
-/// None: one watch has listed everything.
+/// The events of one or more watches. Each watch yields None once, when its initial list is complete.
 type ObjectChanges = BoxStream<'static, Result<Option<ObjectChange>, BridgeError>>;
 
-/// Runs the bridge. Never completes.
+/// Runs the bridge to Kubernetes. Starts again from a full list after each error, and every [`RELIST`]. Never
+/// completes.
 pub(super) async fn run(task: &BridgeTask, scope: &KubernetesScope) {
     // kube takes the provider of the process. An error says that it is installed already.
     let _ = std::sync::Arc::unwrap_or_clone(roster_net::tls::provider()).install_default();
@@ -64,15 +67,17 @@ pub(super) async fn run(task: &BridgeTask, scope: &KubernetesScope) {
     loop {
         if let Ok(Err(error)) = timeout(RELIST, follow(task, scope, &mut drains)).await {
             task.back_off(error).await;
-            sleep(BEAT).await;
+            sleep(CHECK_INTERVAL).await;
         }
     }
 }
 
+/// Creates a client from the kubeconfig or the pod's service account, with short timeouts and without retries.
 async fn connect() -> anyhow::Result<Client> {
     let mut config = Config::infer().await?;
     // By default a call is repeated for minutes, and a read waits for ever.
-    (config.default_retry, config.connect_timeout) = (false, Some(TIMEOUT));
+    config.default_retry = false;
+    config.connect_timeout = Some(TIMEOUT);
     config.read_timeout = Some(Duration::from_secs((WATCH_SECONDS + 4).into()));
     Ok(Client::try_from(config)?)
 }
@@ -82,11 +87,13 @@ fn brief(error: &impl ToString) -> String {
     format!("{:.400}", error.to_string().split(" (Status {").next().unwrap_or_default())
 }
 
+/// The API for objects of kind `K` in one namespace, or in all namespaces for `*`.
 fn api<K: Resource<Scope = NamespaceResourceScope, DynamicType = ()>>(client: &Client, namespace: &str) -> Api<K> {
     if namespace == "*" { Api::all(client.clone()) } else { Api::namespaced(client.clone(), namespace) }
 }
 
-/// The labelled objects of one kind. Any error ends the session, so nothing is listed twice.
+/// Lists and then watches the objects of one kind that have the bridge label. `change` wraps an object and whether it
+/// still exists. Any error ends the session, so a stream has only one initial list.
 fn watch<K>(api: Api<K>, change: fn(Box<K>, bool) -> ObjectChange) -> ObjectChanges
 where
     K: Resource + Clone + Debug + DeserializeOwned + Send + 'static,
@@ -103,22 +110,23 @@ where
     events.try_filter_map(move |event| std::future::ready(Ok(read(event)))).boxed()
 }
 
+/// Runs one session: lists all labelled Services and slices, and then imports, exports and drains until an error.
 async fn follow(
     task: &BridgeTask,
     scope: &KubernetesScope,
     drains: &mut drain::PodDrains,
 ) -> Result<Infallible, BridgeError> {
-    let client = reaching(API_SERVER, TIMEOUT, connect()).await?;
-    let both = |name: &String| {
+    let client = with_timeout(API_SERVER, TIMEOUT, connect()).await?;
+    let both = |name: &str| {
         [
             watch(api::<Service>(&client, name), ObjectChange::Service),
             watch(api::<EndpointSlice>(&client, name), ObjectChange::Slice),
         ]
     };
-    let (mut changes, mut objects) =
-        (stream::select_all(scope.0.iter().flat_map(both)).boxed(), KubernetesObjects::default());
+    let mut changes = stream::select_all(scope.watched().into_iter().flat_map(both)).boxed();
+    let mut objects = KubernetesObjects::new(scope.clone());
     // Nothing is changed on either side before all lists are complete.
-    for _ in 0..2 * scope.0.len() {
+    for _ in 0..2 * scope.watched().len() {
         while let Some(change) = next(&mut changes).await? {
             objects.apply(change);
         }
@@ -135,40 +143,50 @@ async fn follow(
     select_all(parts).await.0
 }
 
+/// The next event of the watches. None marks the end of an initial list. The end of the stream is an error.
 async fn next(changes: &mut ObjectChanges) -> Result<Option<ObjectChange>, BridgeError> {
     changes.try_next().await?.ok_or_else(|| BridgeError::Unreachable(format!("{API_SERVER} has ended the watch")))
 }
 
 impl KubernetesSession<'_> {
+    /// Applies watch events to the local objects in batches, and imports the affected services, until a watch fails.
     async fn import(&self, mut changes: ObjectChanges) -> Result<Infallible, BridgeError> {
         loop {
             let first = next(&mut changes).await;
             // Slices change in bursts.
             for change in [first].into_iter().chain(std::iter::from_fn(|| next(&mut changes).now_or_never()).take(100))
             {
-                change?.into_iter().for_each(|change| self.objects.lock().apply(change));
+                if let Some(change) = change? {
+                    self.objects.lock().apply(change);
+                }
             }
             self.import_changed().await;
         }
     }
 
+    /// Imports the pods of the services that changed since the last call, reports misconfigured Services, and wakes the
+    /// drain loop.
     async fn import_changed(&self) {
         self.pods_changed.notify_one();
         let (services, faults): (BTreeSet<_>, _) = self.objects.lock().take_changed();
-        faults.into_iter().for_each(|(name, fault)| self.task.note(name, fault.into_iter().collect()));
+        for (name, fault) in faults {
+            self.task.note(name, fault.into_iter().collect());
+        }
         for key in services {
             let service = self.objects.lock().imported(key);
             self.task.import(service).await;
         }
     }
 
-    /// A watch does not notice that the server is silent, so this asks it.
+    /// Sends a small request to the API server every second, because a watch is slow to notice a silent server. Each
+    /// answer confirms the imported data, and an error ends the session.
     async fn probe(&self, scope: &KubernetesScope) -> Result<Infallible, BridgeError> {
-        let services = api::<Service>(&self.client, scope.0.first().map_or("*", String::as_str));
+        let services = api::<Service>(&self.client, scope.watched().first().unwrap_or(&"*"));
         loop {
-            reaching(API_SERVER, TIMEOUT, async { Ok(services.list(&ListParams::default().limit(1)).await?) }).await?;
+            with_timeout(API_SERVER, TIMEOUT, async { Ok(services.list(&ListParams::default().limit(1)).await?) })
+                .await?;
             self.task.confirm().await;
-            sleep(BEAT).await;
+            sleep(CHECK_INTERVAL).await;
         }
     }
 }

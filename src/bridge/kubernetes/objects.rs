@@ -18,6 +18,8 @@ use kube::ResourceExt;
 use roster_engine::import::ImportedService;
 use roster_model::{Instance, Metadata, ServiceKey};
 
+use crate::KubernetesScope;
+
 /// A Service is bridged if this label is `true`. Its slices get its labels.
 pub(super) const LABEL: &str = "roster/bridge";
 pub(super) const SERVICE_NAME: &str = "kubernetes.io/service-name";
@@ -59,16 +61,23 @@ pub(super) struct ServiceBinding {
 }
 
 impl ServiceBinding {
-    /// The error is for people.
-    fn of(service: &Service) -> Result<Self, String> {
-        let (spec, own) = (service.spec.clone().unwrap_or_default(), service.namespace().unwrap_or_default());
+    /// Reads from the spec and the `roster/*` annotations which service of Roster and which port a Service stands for.
+    /// The error tells the operator why the Service cannot be bridged.
+    fn of(service: &Service, scope: &KubernetesScope) -> Result<Self, String> {
+        let spec = service.spec.clone().unwrap_or_default();
+        let own = service.namespace().unwrap_or_default();
         if spec.type_.as_deref() == Some("ExternalName") {
             return Err("an ExternalName has no endpoints".into());
         }
         let given = |name: &str| {
             service.annotations().get(&format!("roster/{name}")).map(|text| text.trim()).filter(|text| !text.is_empty())
         };
-        let namespace = given("namespace").unwrap_or(if own == "default" { "" } else { &own });
+        let namespace = given("namespace").unwrap_or(scope.default_target(&own));
+        if !scope.allows(&own, namespace) {
+            return Err(format!(
+                "the setting kubernetes_namespaces does not map {own} to the namespace {namespace:.128} of Roster"
+            ));
+        }
         let key = ServiceKey::new(
             namespace,
             given("group").unwrap_or_default(),
@@ -93,7 +102,8 @@ impl ServiceBinding {
         })
     }
 
-    /// The port of a slice that is imported. After a port was renamed, slices have its old name until their controller gets to them.
+    /// Picks the port to import among the ports of a slice, by name. Falls back to a port that seems renamed, because
+    /// slices keep the old name until their controller updates them.
     fn choose<'a>(&self, ports: &'a [EndpointPort]) -> Option<&'a EndpointPort> {
         let name = |port: &EndpointPort| port.name.clone().unwrap_or_default();
         let is_renamed = |port: &&EndpointPort| {
@@ -128,7 +138,8 @@ impl PodPort<'_> {
         Some(SocketAddr::new(parse_ip(self.ip)?, self.port))
     }
 
-    /// `ready` is always true with `publishNotReadyAddresses`.
+    /// Whether the pod can take calls. Prefers the condition `serving`, because `ready` is always true with
+    /// `publishNotReadyAddresses`.
     fn is_serving(&self) -> bool {
         self.endpoint.conditions.as_ref().and_then(|of| of.serving.or(of.ready)).unwrap_or(true)
     }
@@ -139,12 +150,13 @@ impl PodPort<'_> {
 }
 
 impl BridgedService {
-    /// Empty without a selector, although the slices of the former pods stay.
+    /// Each port of each pod in the slices of the Service, except in slices that Roster exports. Empty if the Service
+    /// has no selector, because slices of its former pods may still exist.
     fn pods(&self) -> Vec<PodPort<'_>> {
-        let (mut all, Some(binding)) = (Vec::new(), self.binding.as_ref().filter(|binding| binding.has_selector))
-        else {
+        let Some(binding) = self.binding.as_ref().filter(|binding| binding.has_selector) else {
             return Vec::new();
         };
+        let mut all = Vec::new();
         let is_exported =
             |slice: &EndpointSlice| slice.labels().get(MANAGED_BY).is_some_and(|by| by.starts_with("roster-"));
         for slice in self.slices.values().filter(|slice| !is_exported(slice)) {
@@ -167,6 +179,7 @@ impl BridgedService {
 /// All labelled objects.
 #[derive(Debug, Default)]
 pub(super) struct KubernetesObjects {
+    scope: KubernetesScope,
     pub(super) services: BTreeMap<ObjectName, BridgedService>,
     /// The Services of each service of Roster.
     pub(super) bound: BTreeMap<Arc<ServiceKey>, BTreeSet<ObjectName>>,
@@ -181,11 +194,16 @@ pub(super) struct KubernetesObjects {
 }
 
 impl KubernetesObjects {
+    pub(super) fn new(scope: KubernetesScope) -> Self {
+        Self { scope, ..Self::default() }
+    }
+
+    /// Stores or removes a Service or a slice, and marks what has to be imported or exported again.
     pub(super) fn apply(&mut self, change: ObjectChange) {
         let name = match change {
             ObjectChange::Service(service, exists) => {
                 let name = ObjectName(service.namespace().unwrap_or_default(), service.name_any());
-                let binding = exists.then(|| ServiceBinding::of(&service)).transpose();
+                let binding = exists.then(|| ServiceBinding::of(&service, &self.scope)).transpose();
                 self.faults.insert(name.clone(), binding.clone().err());
                 self.bind(&name, binding.unwrap_or_default());
                 name
@@ -213,7 +231,8 @@ impl KubernetesObjects {
         self.refresh(name);
     }
 
-    /// Follows a change of a Service or of its slices.
+    /// After a change of a Service or its slices: recomputes its terminating pods, marks it for import and export, and
+    /// forgets it if nothing is left of it.
     fn refresh(&mut self, name: ObjectName) {
         let service = self.services.entry(name.clone()).or_default();
         self.changed.extend(service.binding.iter().map(|binding| binding.key.clone()));
@@ -232,6 +251,8 @@ impl KubernetesObjects {
         self.unchecked.insert(name);
     }
 
+    /// Replaces the binding of a Service, and updates `bound` and `cluster_ips`. None means that the Service is no
+    /// longer bridged.
     fn bind(&mut self, name: &ObjectName, binding: Option<ServiceBinding>) {
         let service = self.services.entry(name.clone()).or_default();
         if let Some(ServiceBinding { key, cluster_ips, .. }) = std::mem::replace(&mut service.binding, binding) {
@@ -249,12 +270,14 @@ impl KubernetesObjects {
         }
     }
 
-    /// The services of Roster that may have changed since the last call, and what is wrong with the Services that have.
+    /// Takes what has changed since the last call: the services of Roster to import again, and for each changed Service
+    /// why it cannot be bridged (None if it has no problem).
     pub(super) fn take_changed(&mut self) -> (BTreeSet<Arc<ServiceKey>>, BTreeMap<ObjectName, Option<String>>) {
         (std::mem::take(&mut self.changed), std::mem::take(&mut self.faults))
     }
 
-    /// The pods of a service. A terminating one is disabled. If a new pod has its address, the importer prefers the callable one.
+    /// The full list of instances to import for a service, one per pod. A terminating pod is disabled. If a new pod has
+    /// the same address, the importer prefers the callable instance.
     pub(super) fn imported(&self, key: Arc<ServiceKey>) -> ImportedService {
         let pods = self.bound.get(&key).into_iter().flatten().flat_map(|name| self.services[name].pods());
         let instances = pods.filter(|pod| pod.is_chosen).map(|pod| Instance {
@@ -268,12 +291,17 @@ impl KubernetesObjects {
         ImportedService { instances: instances.collect(), key, removed: None }
     }
 
-    /// The addresses of terminating pods, unless a new pod of the same Service has them.
-    pub(super) fn terminating(&self) -> impl Iterator<Item = SocketAddr> {
-        self.with_terminating.iter().flat_map(|name| &self.services[name].terminating).copied()
+    /// The addresses of terminating pods, unless a new pod of the same Service has them. Each comes with a test for the
+    /// services in which it may be drained.
+    pub(super) fn terminating(&self) -> impl Iterator<Item = (SocketAddr, impl Fn(&ServiceKey) -> bool)> {
+        self.with_terminating.iter().flat_map(move |name| {
+            let is_mapped = move |service: &ServiceKey| self.scope.allows(&name.0, &service.namespace);
+            self.services[name].terminating.iter().map(move |address| (*address, is_mapped))
+        })
     }
 
-    /// Those of these addresses that a pod has which is not terminating, each with whether it serves. Reads all pods.
+    /// Finds which of `addresses` belong to a pod that is not terminating, and maps them to whether the pod serves.
+    /// Scans all pods, unless `addresses` is empty.
     pub(super) fn living(&self, addresses: &BTreeSet<SocketAddr>) -> BTreeMap<SocketAddr, bool> {
         let pods = self.services.values().take_while(|_| !addresses.is_empty()).flat_map(BridgedService::pods);
         let found = pods.filter(|pod| !pod.is_terminating()).filter_map(|pod| Some((pod.address()?, pod.is_serving())));

@@ -2,16 +2,20 @@
 
 use std::collections::BTreeSet;
 
+use compact_str::CompactString;
 use roster_model::{CommittedValue, Permission, RoleMember, User, check_account_name};
-use serde_json::Value;
+use serde::de::DeserializeOwned;
 
+use super::responses::{PermissionEntry, RoleEntry, UserEntry};
 use crate::{
-    nacos::{Dialect, NacosServer, text},
+    nacos::{Dialect, NacosServer},
     remote::BridgeError,
 };
 
-fn user(json: &Value) -> Result<CommittedValue, String> {
-    let (name, hash) = (text(json, &["username"]), text(json, &["password"]));
+/// Converts a user of Nacos, with its bcrypt hash. The error tells the operator why the user cannot be copied.
+fn user(entry: &UserEntry) -> Result<CommittedValue, String> {
+    let name = &entry.username;
+    let hash = entry.password.as_deref().unwrap_or_default();
     check_account_name("its name", name).map_err(|why| format!("user {name:.64} cannot move: {why}"))?;
     match hash.parse::<bcrypt::HashParts>() {
         Ok(_) => Ok(CommittedValue::User(User::new(name, hash))),
@@ -19,40 +23,48 @@ fn user(json: &Value) -> Result<CommittedValue, String> {
     }
 }
 
-fn role(json: &Value) -> Result<CommittedValue, String> {
-    let (role, user) = (text(json, &["role"]), text(json, &["username"]));
+/// Converts a role assignment of Nacos. The error tells the operator why it cannot be copied.
+fn role(RoleEntry { role, username }: &RoleEntry) -> Result<CommittedValue, String> {
     check_account_name("its name", role).map_err(|why| format!("role {role:.64} cannot move: {why}"))?;
-    Ok(CommittedValue::RoleMember(RoleMember { role: role.into(), user: user.into() }))
+    Ok(CommittedValue::RoleMember(RoleMember { role: role.clone(), user: username.clone() }))
 }
 
-fn permission(json: &Value) -> Result<CommittedValue, String> {
-    let [role, resource, action] = ["role", "resource", "action"].map(|name| text(json, &[name]));
+/// Converts a permission of Nacos. The error tells the operator why it cannot be copied.
+fn permission(PermissionEntry { role, resource, action }: &PermissionEntry) -> Result<CommittedValue, String> {
     let refused =
         |why: &dyn std::error::Error| format!("permission {resource:.128} of role {role:.64} cannot move: {why}");
-    let (resource, action) =
-        (resource.parse().map_err(|why| refused(&why))?, action.parse().map_err(|why| refused(&why))?);
-    Ok(CommittedValue::Permission(Permission { role: role.into(), resource, action }))
+    let resource = resource.parse().map_err(|why| refused(&why))?;
+    let action = action.parse().map_err(|why| refused(&why))?;
+    Ok(CommittedValue::Permission(Permission { role: role.clone(), resource, action }))
 }
 
 impl NacosServer {
-    /// All users, then their roles, then the permissions. An error says why one cannot move.
+    /// Reads all users, then their roles, then the permissions. An inner error says why that entry cannot be copied.
     pub(super) async fn accounts(&self) -> Result<Vec<Result<CommittedValue, String>>, BridgeError> {
         if self.dialect == Dialect::RNacos {
             return Ok(vec![Err("r-nacos does not list its users; create them in Roster".into())]);
         }
-        let mut all = Vec::new();
-        for (path, read) in [
-            (self.pick("/v1/auth/users", "/v3/auth/user/list"), user as fn(&Value) -> _),
-            (self.pick("/v1/auth/roles", "/v3/auth/role/list"), role),
-            (self.pick("/v1/auth/permissions", "/v3/auth/permission/list"), permission),
-        ] {
-            let mut distinct = BTreeSet::new();
-            let mut take = |one: &Value| all.extend(distinct.insert(one.to_string()).then(|| read(one)));
-            // What the pages have skipped would count as deleted.
-            if self.pages(path, &[("search", "accurate")], 1_000, &mut take).await? > distinct.len() as u64 {
-                return Err(BridgeError::Malformed(format!("{path} is shorter than its count")));
-            }
+        let users = self.whole_list(self.pick("/v1/auth/users", "/v3/auth/user/list")).await?;
+        let roles = self.whole_list(self.pick("/v1/auth/roles", "/v3/auth/role/list")).await?;
+        let permissions = self.whole_list(self.pick("/v1/auth/permissions", "/v3/auth/permission/list")).await?;
+        Ok(users.iter().map(user).chain(roles.iter().map(role)).chain(permissions.iter().map(permission)).collect())
+    }
+
+    /// Reads all pages of a list of accounts. Fails if paging has skipped an entry, which would otherwise count as
+    /// deleted.
+    async fn whole_list<T: DeserializeOwned + Ord + Send>(&self, path: &str) -> Result<BTreeSet<T>, BridgeError> {
+        let mut all = BTreeSet::new();
+        if self.pages(path, &[("search", "accurate")], 1_000, &mut |one| _ = all.insert(one)).await? > all.len() {
+            return Err(BridgeError::Malformed(format!("{path} is shorter than its count")));
         }
         Ok(all)
     }
+}
+
+/// Whether a hash is that of the password with which Nacos up to 2.2.3 presets its admin. That hash has the cost 10.
+/// Hashes with a much higher cost are not tried, because the source could keep a core busy for hours with one.
+pub(super) async fn is_factory_password(hash: CompactString) -> bool {
+    let is_cheap = hash.parse::<bcrypt::HashParts>().is_ok_and(|parts| parts.get_cost() <= 14);
+    is_cheap
+        && tokio::task::spawn_blocking(move || bcrypt::verify("nacos", &hash).unwrap_or_default()).await.unwrap_or(true)
 }

@@ -1,30 +1,34 @@
-//! Reads namespaces, services, instances and clients. Pushes would not do: they lack disabled instances, and may hide bad health.
+//! Reads namespaces, services and instances. Pushes would not do: they lack disabled instances, and may hide bad
+//! health.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
-};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use compact_str::CompactString;
 use roster_model::{
-    ClusterMetadata, DEFAULT_CLUSTER, DEFAULT_NAMESPACE, Instance, Namespace, ServiceKey, ServiceMetadata,
+    ClusterMetadata, DEFAULT_CLUSTER, DEFAULT_NAMESPACE, Instance, Metadata, Namespace, ServiceKey, ServiceMetadata,
 };
 use roster_wire::{decode_checker, decode_listed_instance, decode_selector};
 use serde_json::Value;
 
+use super::responses::{
+    AdminService, CatalogService, Labels, Page, PublishedService, ServiceEntry, ServiceSettings, ServicesByNamespace,
+    SourceCluster, SourceHealth, SourceNamespace,
+};
 use crate::{
-    nacos::{Dialect, LISTED, NacosServer, items, labels, required, text},
-    remote::{AGENT, BridgeError},
+    nacos::{Dialect, MAX_LIST_ENTRIES, NacosServer},
+    remote::BridgeError,
 };
 
 /// The numbers of all and of healthy instances.
 pub(super) type InstanceCounts = (u64, u64);
 
-/// What a push shows of some instances, in any order.
+/// A hash of the instances as a push shows them, independent of their order. It tells whether a push differs from the
+/// last read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct PushDigest(u64);
 
 impl PushDigest {
+    /// Adds instances to the hash. Disabled instances are skipped, because pushes lack them.
     pub(super) fn with(self, instances: &[Value]) -> Self {
         let members = ["ip", "port", "clusterName", "weight", "healthy", "ephemeral", "metadata"];
         let hash = |one: &Value| BuildHasherDefault::<DefaultHasher>::new().hash_one(members.map(|name| &one[name]));
@@ -45,42 +49,57 @@ pub(super) struct SourceService {
     pub(super) faults: Vec<String>,
 }
 
+/// Converts metadata of Nacos, without the entries whose value is null.
+fn labels(labels: &Labels) -> Metadata {
+    Metadata::from_pairs(
+        labels.iter().flatten().filter_map(|(key, value)| Some((key.as_str(), value.as_deref()?))).collect(),
+    )
+}
+
 impl SourceService {
-    fn read_settings(&mut self, json: &Value) -> ServiceMetadata {
-        let selector = Some(&json["selector"]).filter(|selector| selector.is_object());
+    /// Converts the settings of the service. A selector that Roster cannot decode is dropped, and noted in `faults`.
+    fn read_settings(&mut self, settings: &ServiceSettings) -> ServiceMetadata {
+        let selector = settings.selector.as_ref().filter(|selector| selector.is_object());
         let selector = selector.map(|selector| decode_selector(&selector.to_string())).transpose();
         let selector = selector.inspect_err(|error| self.faults.push(format!("its selector cannot move: {error}")));
         // Nacos shows 0 also if nobody has set a threshold.
-        let protect_threshold = json["protectThreshold"].as_f64().filter(|threshold| *threshold != 0.0);
+        let protect_threshold = Some(settings.protect_threshold).filter(|threshold| *threshold != 0.0);
         ServiceMetadata {
             protect_threshold,
             selector: selector.ok().flatten().unwrap_or_default(),
-            metadata: labels(&json["metadata"]),
+            metadata: labels(&settings.metadata),
         }
     }
 
-    fn read_cluster(&mut self, name: &str, json: &Value) {
-        let mut cluster = ClusterMetadata { metadata: labels(&json["metadata"]), ..ClusterMetadata::default() };
-        let port =
-            ["defaultCheckPort", "healthyCheckPort"].iter().find_map(|name| json[name].as_u64()?.try_into().ok());
-        let uses_own = ["useIPPort4Check", "useIpPort4Check", "useInstancePortForCheck"]
-            .iter()
-            .find_map(|name| json[name].as_bool());
-        (cluster.check_port, cluster.use_instance_port) =
-            (port.unwrap_or(cluster.check_port), uses_own.unwrap_or(true));
-        match decode_checker(&json["healthChecker"].to_string()) {
-            Ok((checker, pace)) => self.clusters.push((name.into(), ClusterMetadata { checker, pace, ..cluster })),
-            Err(_) if json["healthChecker"].is_null() => self.clusters.push((name.into(), cluster)),
-            Err(error) => self.faults.push(format!("the health check of its cluster {name} cannot move: {error}")),
+    /// Adds the settings of a cluster, or a fault if Roster cannot decode its health check.
+    fn read_cluster(&mut self, settings: &SourceCluster) {
+        let name = settings.name.clone();
+        let cluster = ClusterMetadata {
+            metadata: labels(&settings.metadata),
+            check_port: settings.healthy_check_port,
+            use_instance_port: settings.use_instance_port_for_check,
+            ..ClusterMetadata::default()
+        };
+        match settings.health_checker.as_ref().map(|checker| decode_checker(&checker.to_string())) {
+            None => self.clusters.push((name, cluster)),
+            Some(Ok((checker, pace))) => self.clusters.push((name, ClusterMetadata { checker, pace, ..cluster })),
+            Some(Err(error)) => {
+                self.faults.push(format!("the health check of its cluster {name} cannot move: {error}"));
+            }
         }
     }
 
+    /// Adds an instance to `ephemeral` or `persistent`, or a fault if Roster refuses it.
     fn read_instance(&mut self, key: &ServiceKey, json: &Value) {
         match decode_listed_instance(json, key) {
             Some(instance) if json["ephemeral"] == false => self.persistent.push(instance),
             Some(instance) => self.ephemeral.push(instance),
             None => {
-                self.faults.push(format!("Roster refuses the instance {:.128}:{}", text(json, &["ip"]), json["port"]));
+                self.faults.push(format!(
+                    "Roster refuses the instance {:.128}:{}",
+                    json["ip"].as_str().unwrap_or("?"),
+                    json["port"]
+                ));
             }
         }
     }
@@ -89,79 +108,90 @@ impl SourceService {
 impl NacosServer {
     /// The namespaces that somebody has created.
     pub(super) async fn created_namespaces(&self) -> Result<Vec<Namespace>, BridgeError> {
-        let all = self.remote.get(self.pick("/v1/console/namespaces", "/v3/admin/core/namespace/list"), &[]).await?;
-        let all = required(&all, "namespaces")?.iter().map(|one| Namespace {
-            id: text(one, &["namespace"]).into(),
-            name: text(one, &["namespaceShowName"]).into(),
-            description: one["namespaceDesc"].as_str().map(Into::into),
+        let all: Vec<SourceNamespace> =
+            self.remote.get(self.pick("/v1/console/namespaces", "/v3/admin/core/namespace/list"), &[]).await?;
+        let all = all.into_iter().map(|one| Namespace {
+            id: one.namespace,
+            name: one.namespace_show_name,
+            description: one.namespace_desc,
         });
         Ok(all.filter(|one| !["", DEFAULT_NAMESPACE].contains(&&*one.id)).collect())
     }
 
-    /// The namespaces with services, where one request tells them. Nacos 3 names them only for each client.
+    /// The namespaces that have services, even if nobody created them. Empty except for Nacos 2, which alone can list
+    /// them. For Nacos 3 see [`Self::namespaces_of`].
     pub(super) async fn used_namespaces(&self) -> Result<Vec<CompactString>, BridgeError> {
         if self.dialect != Dialect::Nacos2 {
             return Ok(Vec::new());
         }
-        let names = self.remote.get("/v1/ns/service/names", &[]).await?;
-        let all = names["META-INF/services"].as_object().or(names["services"].as_object()).into_iter().flatten();
-        Ok(all.filter(|(_, services)| !items(services).is_empty()).map(|(id, _)| id.into()).collect())
+        let names: ServicesByNamespace = self.remote.get("/v1/ns/service/names", &[]).await?;
+        Ok(names.services.into_iter().filter(|(_, services)| !services.is_empty()).map(|(id, _)| id).collect())
     }
 
     /// The namespaces in which a client of Nacos 3 has instances.
     pub(super) async fn namespaces_of(&self, client: &str) -> Result<Vec<CompactString>, BridgeError> {
-        let all = self.find("/v3/admin/ns/client/publish/list", &[("clientId", client)]).await?.unwrap_or_default();
-        Ok(items(&all).iter().map(|one| text(one, &["namespaceId"]).into()).collect())
+        let all: Vec<PublishedService> =
+            self.find("/v3/admin/ns/client/publish/list", &[("clientId", client)]).await?.unwrap_or_default();
+        Ok(all.into_iter().map(|one| one.namespace_id).collect())
     }
 
-    /// The services of a namespace. Pages may skip some, so this does not prove that one is gone.
+    /// Lists the services of a namespace with their instance counts, and adds illegal names to `faults`. Paging may
+    /// skip entries, so a missing service is not necessarily deleted.
     pub(super) async fn services(
         &self,
         namespace: &str,
         faults: &mut Vec<String>,
     ) -> Result<Vec<(ServiceKey, InstanceCounts)>, BridgeError> {
         let mut all = Vec::new();
-        let mut take = |one: &Value| {
-            let (name, count) = (text(one, &["name"]), |name| one[name].as_u64().unwrap_or_default());
-            match ServiceKey::new(namespace, text(one, &["groupName"]), name) {
-                Ok(key) => all.push((key, (count("ipCount"), count("healthyInstanceCount")))),
-                Err(error) => faults.push(format!("the service {name:.128} of {namespace} cannot move: {error}")),
-            }
+        let mut take = |ServiceEntry { name, group_name, ip_count, healthy_instance_count }| match ServiceKey::new(
+            namespace,
+            &group_name,
+            &name,
+        ) {
+            Ok(key) => all.push((key, (ip_count, healthy_instance_count))),
+            Err(error) => faults.push(format!("the service {name:.128} of {namespace} cannot move: {error}")),
         };
         let path = self.pick("/v1/ns/catalog/services", "/v3/admin/ns/service/list");
         self.pages(path, &[("namespaceId", namespace), ("withInstances", "false")], 1_000, &mut take).await?;
         Ok(all)
     }
 
-    /// One service. `counts` are those in the list of services.
+    /// Reads the settings, clusters and instances of a service. The result is empty if the service does not exist.
+    /// `counts` come from the list of services, and are needed only for r-nacos.
     pub(super) async fn service(&self, key: &ServiceKey, counts: InstanceCounts) -> Result<SourceService, BridgeError> {
-        let (grouped, mut service) = (key.grouped().to_string(), SourceService::default());
+        let grouped = key.grouped().to_string();
+        let mut service = SourceService::default();
         let plain = [("namespaceId", &*key.namespace), ("groupName", &key.group), ("serviceName", &key.name)];
         let names = [plain[0], plain[1], self.pick(("serviceName", &*grouped), plain[2])];
         if self.dialect == Dialect::RNacos {
             return self.service_of_r_nacos(key, &names, counts).await;
         }
-        let path = self.pick("/v1/ns/catalog/service", "/v3/admin/ns/service");
-        let Some(detail) = self.find(path, &names).await? else { return Ok(service) };
-        let clusters: Vec<(&str, &Value)> = match detail["clusterMap"].as_object() {
-            Some(all) => all.iter().map(|(name, one)| (name.as_str(), one)).collect(),
-            None => required(&detail["clusters"], "clusters")?.iter().map(|one| (text(one, &["name"]), one)).collect(),
+        let found = match self.dialect {
+            Dialect::Nacos3 => {
+                self.find("/v3/admin/ns/service", &names).await?.map(|AdminService { service, cluster_map }| {
+                    CatalogService { service, clusters: cluster_map.into_values().collect() }
+                })
+            }
+            _ => self.find("/v1/ns/catalog/service", &names).await?,
         };
-        for (name, cluster) in clusters {
-            service.read_cluster(name, cluster);
-            self.read_instances(key, &names, name, &mut service).await?;
+        let Some(detail) = found else { return Ok(service) };
+        for cluster in &detail.clusters {
+            service.read_cluster(cluster);
+            self.read_instances(key, &names, &cluster.name, &mut service).await?;
         }
-        let settings = service.read_settings(detail.get("service").unwrap_or(&detail));
-        let mut ephemeral = detail["ephemeral"].as_bool();
+        let settings = service.read_settings(&detail.service);
+        let mut ephemeral = detail.service.ephemeral;
         if ephemeral.is_none() && service.clusters.is_empty() && settings != ServiceMetadata::default() {
             // Nacos has this path since 2.2.
-            ephemeral = self.remote.get("/v2/ns/service", &plain).await.ok().and_then(|one| one["ephemeral"].as_bool());
+            ephemeral =
+                self.remote.get("/v2/ns/service", &plain).await.ok().and_then(|one: ServiceSettings| one.ephemeral);
         }
         service.settings = Some((ephemeral.unwrap_or(service.persistent.is_empty()), settings));
         Ok(service)
     }
 
-    /// Reads one cluster, as one page: the order of instances may change between two.
+    /// Reads the instances of one cluster into `service`. Asks for a single page, because their order may change
+    /// between requests.
     async fn read_instances(
         &self,
         key: &ServiceKey,
@@ -169,18 +199,28 @@ impl NacosServer {
         cluster: &str,
         service: &mut SourceService,
     ) -> Result<(), BridgeError> {
-        let (path, size) = (self.pick("/v1/ns/catalog/instances", "/v3/admin/ns/instance/list"), LISTED.to_string());
+        let path = self.pick("/v1/ns/catalog/instances", "/v3/admin/ns/instance/list");
+        let size = MAX_LIST_ENTRIES.to_string();
         let params = [names, &[("clusterName", cluster), ("pageNo", "1"), ("pageSize", &size)]].concat();
-        let Some(answer) = self.find(path, &params).await? else { return Ok(()) };
-        let all = required(answer.get("list").unwrap_or(&answer), "instances")?;
-        if answer["count"].as_u64().is_some_and(|count| count > all.len() as u64) {
+        let found = match self.dialect {
+            Dialect::Nacos3 => {
+                self.find(path, &params).await?.map(|all: Vec<Value>| Page { total_count: all.len(), page_items: all })
+            }
+            _ => self.find(path, &params).await?,
+        };
+        let Some(Page { total_count, page_items: all }) = &found else { return Ok(()) };
+        if *total_count > all.len() {
             return Err(BridgeError::Malformed("the list of instances is shorter than its count".into()));
         }
         service.digest = service.digest.with(all);
-        all.iter().for_each(|instance| service.read_instance(key, instance));
+        for instance in all {
+            service.read_instance(key, instance);
+        }
         Ok(())
     }
 
+    /// Reads a service from r-nacos, whose catalog hides disabled instances and sometimes bad health. The counts from
+    /// the list of services reveal both.
     async fn service_of_r_nacos(
         &self,
         key: &ServiceKey,
@@ -196,14 +236,16 @@ impl NacosServer {
         if healthy < all && listed.iter().all(|instance| instance.healthy) {
             for instance in listed {
                 let port = instance.port.to_string();
-                let one = self
+                let one: SourceHealth = self
                     .remote
                     .get("/v1/ns/instance", &[names, &[("ip", &instance.ip), ("port", &port)]].concat())
                     .await?;
-                instance.healthy = one["healthy"] != false;
+                instance.healthy = one.healthy;
             }
         }
-        service.faults.extend((hidden > 0).then(|| format!("r-nacos hides {hidden} disabled instances")));
+        if hidden > 0 {
+            service.faults.push(format!("r-nacos hides {hidden} disabled instances"));
+        }
         if !service.ephemeral.is_empty() && !service.persistent.is_empty() {
             service.faults.push(
                 "has both kinds of instances; the persistent ones are only mirrored, and end with the migration".into(),
@@ -216,30 +258,5 @@ impl NacosServer {
             Err(error) => return Err(error),
         }
         Ok(service)
-    }
-
-    /// The ids of all clients that register or subscribe. Each persistent instance has one.
-    pub(super) async fn client_ids(&self) -> Result<BTreeSet<String>, BridgeError> {
-        let all = self.remote.get(self.pick("/v2/ns/client/list", "/v3/admin/ns/client/list"), &[]).await?;
-        Ok(required(&all, "clients")?.iter().filter_map(Value::as_str).map(Into::into).collect())
-    }
-
-    /// Adds the clients of this server, each with its SDK and application if that is known. Bridges and servers get None.
-    pub(super) async fn clients(&self, all: &mut BTreeMap<String, Option<String>>) -> Result<(), BridgeError> {
-        if self.dialect == Dialect::RNacos {
-            return Err(BridgeError::Invalid("r-nacos does not list its clients".into()));
-        }
-        for id in self.client_ids().await?.into_iter().filter(|id| !id.ends_with("#false")) {
-            all.entry(id).or_insert_with(|| Some(String::new()));
-        }
-        let connections =
-            self.remote.get(self.pick("/v2/core/loader/current", "/v3/admin/core/loader/current"), &[]).await?;
-        for (id, connection) in connections.as_object().into_iter().flatten() {
-            let about = connection.get("metaInfo").unwrap_or(connection);
-            let (agent, app) = (text(about, &["version"]), text(about, &["appName"]));
-            let is_client = !agent.starts_with(AGENT) && about["labels"]["source"] != "cluster";
-            all.insert(id.clone(), is_client.then(|| format!("{agent} {app}")));
-        }
-        Ok(())
     }
 }

@@ -1,16 +1,13 @@
 //! Reads Nacos for the commands of the operator. Nothing here changes either side.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use futures_util::{
-    StreamExt,
-    future::{BoxFuture, join_all},
-    stream,
-};
-use roster_cluster::raft::GroupError;
+use futures_util::{StreamExt, future::BoxFuture, stream};
+use roster_engine::import::mirrored;
 use roster_model::{CommittedKey, Migration};
 use serde::Serialize;
 
+use super::{queue::SourceListing, session::SessionMode};
 use crate::{
     nacos::{
         Dialect, NacosServer,
@@ -19,7 +16,7 @@ use crate::{
         session::{MigrationSession, PARALLEL},
     },
     remote::BridgeError,
-    task::{BridgeTask, NAMED},
+    task::{BridgeReport, BridgeTask, NAMED},
 };
 
 /// What a Nacos has.
@@ -44,15 +41,21 @@ pub struct SourceInventory {
     difference_count: usize,
 }
 
-async fn open<'a>(task: &'a BridgeTask, migration: &'a Migration) -> Result<MigrationSession<'a>, BridgeError> {
-    let nacos = NacosConnection::open(NacosServer::any(migration).await?, Box::new(|_| {})).await?;
-    Ok(MigrationSession::new(task, migration, nacos, true))
+/// Opens a session for a single command, with the first server that answers. Pushes are ignored.
+async fn open<'a>(
+    task: &'a BridgeTask,
+    migration: &'a Migration,
+    mode: SessionMode,
+) -> Result<MigrationSession<'a>, BridgeError> {
+    let nacos = NacosConnection::open(NacosServer::any(&task.origin.mark, migration).await?, Box::new(|_| {})).await?;
+    Ok(MigrationSession::new(task, migration, nacos, mode))
 }
 
-/// Fails unless a migration can connect, log in, and read all lists. Returns product and version.
+/// Tests the settings of a migration without changing anything: it must be able to connect, log in and read all lists,
+/// and Nacos must support writes unless the migration is read-only. Returns product and version.
 pub fn verify<'a>(task: &'a BridgeTask, migration: &'a Migration) -> BoxFuture<'a, Result<String, BridgeError>> {
     Box::pin(async move {
-        let session = open(task, migration).await?;
+        let session = open(task, migration, SessionMode::Preview).await?;
         if !migration.read_only {
             session.nacos.server.require_writable()?;
         }
@@ -67,18 +70,16 @@ pub fn verify<'a>(task: &'a BridgeTask, migration: &'a Migration) -> BoxFuture<'
     })
 }
 
-/// Reads everything that a migration would copy.
+/// For `roster migrate check`: counts everything that a migration would copy, and lists what it could not copy.
 pub fn inventory<'a>(
     task: &'a BridgeTask,
     migration: &'a Migration,
 ) -> BoxFuture<'a, Result<SourceInventory, BridgeError>> {
     Box::pin(async move {
-        let session = &open(task, migration).await?;
+        let session = &open(task, migration, SessionMode::Preview).await?;
         let server = &session.nacos.server;
-        if server.dialect == Dialect::Nacos3 {
-            session.scan_clients(server.client_ids().await?.into_iter().collect()).await?;
-        }
-        let (listing, mut namespaces) = (session.list().await?, BTreeSet::new());
+        let listing = list_all(session).await?;
+        let mut namespaces = BTreeSet::new();
         let mut all = SourceInventory {
             source: server.version.clone(),
             is_writable: server.is_writable,
@@ -93,12 +94,7 @@ pub fn inventory<'a>(
             *count += 1;
             namespaces.insert(namespace.clone());
         }
-        let compare = |(item, summary): (SourceItem, Option<ItemSummary>)| async move {
-            let read = session.synchronize(&item, summary.unwrap_or_default().counts, None, &mut None).await;
-            task.note(item, read.unwrap_or_else(|error| vec![error.to_string()]));
-        };
-        stream::iter(listing).for_each_concurrent(PARALLEL, compare).await;
-        session.nacos.check().await?;
+        read_all(session, listing).await?;
         for key in session.seen.lock().iter() {
             match key {
                 CommittedKey::Namespace(id) => namespaces.extend([id.clone()]),
@@ -118,43 +114,38 @@ pub fn inventory<'a>(
     })
 }
 
-/// The configs whose text is not the same on both sides now. Those that only Roster has count once they are copied to Nacos.
-pub fn unequal_configs<'a>(
-    task: &'a BridgeTask,
-    migration: &'a Migration,
-) -> BoxFuture<'a, Result<Vec<String>, BridgeError>> {
+/// Reads both sides anew. The report has what a running bridge would report, and also what it has not copied yet.
+pub fn compare<'a>(task: &'a BridgeTask, migration: &'a Migration) -> BoxFuture<'a, Result<BridgeReport, BridgeError>> {
     Box::pin(async move {
-        let listing = open(task, migration).await?.list().await?;
-        let (own, state) =
-            (task.runtime().reader().committed_configs().map_err(GroupError::from)?, task.group.state()?);
-        let mut unequal = Vec::new();
-        for (item, summary) in &listing {
-            if let SourceItem::Config(key) = item
-                && own.get(key, "").map(|one| &one.md5) != summary.as_ref().map(|one| &one.md5)
-            {
-                unequal.push(item.to_string());
-            }
+        let session = open(task, migration, SessionMode::Compare).await?;
+        let mut listing = list_all(&session).await?;
+        for item in session.own_items() {
+            listing.entry(item).or_default();
         }
-        for key in own.keys() {
-            let item = SourceItem::Config(key.clone());
-            let is_copied = state.copied(&CommittedKey::Config(key.clone(), "".into())).is_some();
-            if (task.origin.configs_switched || is_copied) && !listing.contains_key(&item) {
-                unequal.push(item.to_string());
-            }
-        }
-        Ok(unequal)
+        read_all(&session, listing).await?;
+        let services = task.views().services(None).filter(|_| !migration.read_only);
+        let exported = services.map(|service| mirrored(&service.view(), &task.origin.mark).len()).sum();
+        Ok(BridgeReport { exported, ..task.report() })
     })
 }
 
-/// The clients of all servers, by id, each with its SDK and application if that is known. Fails if one server does not tell.
-pub fn clients(migration: &Migration) -> BoxFuture<'_, Result<BTreeMap<String, String>, BridgeError>> {
-    Box::pin(async move {
-        let mut all = BTreeMap::new();
-        let servers: Vec<_> =
-            migration.remote.urls.iter().map(|url| NacosServer::open(migration, url, migration.rate)).collect();
-        for server in join_all(servers).await {
-            server?.clients(&mut all).await?;
-        }
-        Ok(all.into_iter().filter_map(|(id, about)| Some((id, about?))).collect())
-    })
+/// Lists the items of Nacos in all namespaces, including namespaces that clients use but nobody created. With Nacos 3
+/// that takes one request for each client.
+async fn list_all(session: &MigrationSession<'_>) -> Result<SourceListing, BridgeError> {
+    let server = &session.nacos.server;
+    if server.dialect == Dialect::Nacos3 {
+        session.scan_clients(server.client_ids().await?.into_iter().collect()).await?;
+    }
+    session.list().await
+}
+
+/// Reads each listed item from Nacos, and records in the task how it differs from Roster. An unreadable item is a
+/// difference, not an error. Fails only if the connection was lost, because Nacos may then have restarted.
+async fn read_all(session: &MigrationSession<'_>, listing: SourceListing) -> Result<(), BridgeError> {
+    let read = |(item, summary): (SourceItem, Option<ItemSummary>)| async move {
+        let read = session.synchronize(&item, summary.unwrap_or_default().counts, None, &mut None).await;
+        session.task.record(&item, read.unwrap_or_else(|error| vec![item.unreadable(&error)]));
+    };
+    stream::iter(listing).for_each_concurrent(PARALLEL, read).await;
+    session.nacos.check().await
 }

@@ -1,4 +1,4 @@
-//! Reads and writes configs. It never reads as a client does, because that gives the old text after a write.
+//! Reads and writes configs. It reads no text as a client does, because that gives the old text after a write.
 
 use std::{collections::BTreeMap, time::UNIX_EPOCH};
 
@@ -10,86 +10,104 @@ use roster_model::{
 };
 use serde_json::{Value, json};
 
+use super::responses::{
+    ConfigDetail, ConfigEntry, GrayRule, NumberOrText, Page, SourceAttributes, SourceChange, SourceHistoryEntry,
+};
 use crate::{
-    nacos::{Dialect, NacosServer, connection::NacosConnection, items, required, text},
+    nacos::{Dialect, NacosServer, connection::NacosConnection},
     remote::BridgeError,
 };
 
-/// The default namespace has an empty name for configs.
+/// The `tenant` parameter for a namespace. In the config API of Nacos it is empty for the default namespace.
 fn tenant(namespace: &str) -> &str {
     if namespace == DEFAULT_NAMESPACE { "" } else { namespace }
 }
 
+/// The members that identify a config in the body of a gRPC request.
 fn grpc_names(key: &ConfigKey) -> Value {
     json!({"dataId": key.id, "group": key.group, "tenant": tenant(&key.namespace), "module": "config"})
 }
 
 /// Milliseconds since 1970, from a number or from a text such as `2026-12-25T01:23:25.784+08:00`.
-fn time(json: &Value) -> Option<Millis> {
-    let Some(text) = json.as_str() else { return json.as_u64() };
+fn time(given: &NumberOrText) -> Option<Millis> {
+    let text = match given {
+        NumberOrText::Number(millis) => return Some(*millis),
+        NumberOrText::Text(text) => text,
+    };
     let (local, zone) = text.split_at_checked(text.rfind(['+', '-', 'Z'])?)?;
     let local = humantime::parse_rfc3339_weak(local).ok()?.duration_since(UNIX_EPOCH).ok()?.as_millis() as Millis;
     let zone = i64::from(zone.replace(':', "").parse::<i16>().unwrap_or_default());
     local.checked_add_signed(-(zone / 100 * 60 + zone % 100) * 60_000)
 }
 
-/// Who made a change in Nacos, and when.
-fn changed_by(json: &Value, otherwise: Millis) -> ChangedBy {
-    let cut = |names| text(json, names).chars().take(limits::CONFIG_WORDS).collect();
-    let at = ["modifyTime", "lastModifiedTime"]
-        .iter()
-        .find_map(|name| time(&json[name]))
-        .filter(|at| (1..1 << 46).contains(at));
+/// Who made a change in Nacos, and when. `otherwise` is the time to use if Nacos reports no plausible one.
+fn changed_by(change: &SourceChange, otherwise: Millis) -> ChangedBy {
+    let cut =
+        |text: &Option<CompactString>| text.as_deref().unwrap_or_default().chars().take(limits::CONFIG_WORDS).collect();
+    let at = change.modify_time.as_ref().and_then(time).filter(|at| (1..1 << 46).contains(at));
     ChangedBy {
-        address: cut(&["createIp", "srcIp"]),
-        author: cut(&["createUser", "srcUser"]),
+        address: cut(&change.create_ip),
+        author: cut(&change.create_user),
         ..copied_at(at.unwrap_or(otherwise))
     }
 }
 
-/// The author of what a migration changes.
+/// The change record for a config that a migration writes at the time `at`: no author, and the message "copied from
+/// Nacos".
 pub(super) fn copied_at(at: Millis) -> ChangedBy {
     ChangedBy { at, message: "copied from Nacos".into(), ..ChangedBy::default() }
 }
 
-/// A config, or an entry of the history, which has its attributes in `extInfo`.
-fn config(key: &ConfigKey, json: &Value, changed: ChangedBy) -> Result<Config, BridgeError> {
-    let more: Value = serde_json::from_str(text(json, &["extInfo"])).unwrap_or_default();
-    let get = |names: &[&str]| {
-        [json, &more].into_iter().map(|of| text(of, names)).find(|text| !text.is_empty()).map(CompactString::from)
+/// Converts a config or a history entry of Nacos. A history entry has its attributes in `extInfo`.
+fn config(key: &ConfigKey, detail: &ConfigDetail, changed: ChangedBy) -> Config {
+    let more = detail.ext_info.as_deref().and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default();
+    let get = |member: fn(&SourceAttributes) -> &Option<CompactString>| {
+        [&detail.attributes, &more].into_iter().flat_map(member).find(|text| !text.is_empty()).cloned()
     };
     let attributes = ConfigAttributes {
-        format: get(&["type"]).and_then(|name| ConfigFormat::named(&name)).unwrap_or_default(),
-        description: get(&["desc", "c_desc"]),
-        app: get(&["appName"]),
-        tags: get(&["configTags", "config_tags"]),
-        data_key: get(&["encryptedDataKey"]),
-        usage: get(&["use"]),
-        effect: get(&["effect"]),
-        schema: get(&["schema"]),
+        format: get(|of| &of.r#type).and_then(|name| ConfigFormat::named(&name)).unwrap_or_default(),
+        description: get(|of| &of.desc),
+        app: get(|of| &of.app_name),
+        tags: get(|of| &of.config_tags),
+        data_key: get(|of| &of.encrypted_data_key),
+        usage: get(|of| &of.r#use),
+        effect: get(|of| &of.effect),
+        schema: get(|of| &of.schema),
     };
-    let content = json["content"].as_str().ok_or_else(|| BridgeError::Malformed("the config has no content".into()))?;
-    Ok(Config::new(key.clone(), content, attributes, changed))
+    Config::new(key.clone(), &detail.content, attributes, changed)
+}
+
+impl SourceHistoryEntry {
+    fn is_gray(&self) -> bool {
+        self.publish_type.as_deref() == Some("gray")
+    }
+
+    fn is_removal(&self) -> bool {
+        self.op_type.trim() == "D"
+    }
 }
 
 impl NacosServer {
+    /// The HTTP parameters that identify a config in the dialect of this server, followed by `more`.
     fn config_names<'a>(&self, key: &'a ConfigKey, more: &[(&'a str, &'a str)]) -> Vec<(&'a str, &'a str)> {
         let (group, namespace) =
             self.pick(("group", ("tenant", tenant(&key.namespace))), ("groupName", ("namespaceId", &key.namespace)));
         [&[("dataId", &*key.id), (group, &key.group), namespace], more].concat()
     }
 
-    /// The MD5 of each config of a namespace, or of `*`. Pages may skip some, so this does not prove that one is gone.
+    /// Lists the configs of a namespace (`*` for all) with their MD5, and adds illegal names to `faults`. Paging may
+    /// skip entries, so a missing config is not necessarily deleted.
     pub(super) async fn configs(
         &self,
         namespace: &str,
         faults: &mut Vec<String>,
     ) -> Result<BTreeMap<ConfigKey, CompactString>, BridgeError> {
-        let (first, mut all) = (ConfigKey::first(namespace), BTreeMap::new());
-        let mut take = |one: &Value| {
-            let (id, md5) =
-                (text(one, &["dataId"]), one["content"].as_str().map_or_else(|| text(one, &["md5"]).into(), md5_of));
-            match ConfigKey::new(text(one, &["tenant", "namespaceId"]), text(one, &["group", "groupName"]), id) {
+        let first = ConfigKey::first(namespace);
+        let mut all = BTreeMap::new();
+        let mut take = |ConfigEntry { data_id: id, group, tenant, content, md5, .. }| {
+            // Without either, only a notice or the resync finds a change.
+            let md5 = content.as_deref().map(md5_of).or(md5).unwrap_or_default();
+            match ConfigKey::new(&tenant, &group, &id) {
                 Ok(key) => drop(all.insert(key, md5)),
                 Err(error) => faults.push(format!("the config {id:.128} cannot move: {error}")),
             }
@@ -105,41 +123,74 @@ impl NacosServer {
         Ok(all)
     }
 
-    /// The former versions of a config that Roster would keep, each with the change that made it, the oldest first.
+    /// Reads as many of the latest former versions of a config as Roster keeps, the oldest first. Skips gray releases
+    /// and versions that Roster would refuse. Empty for r-nacos.
     pub(super) async fn history(&self, key: &ConfigKey) -> Result<Vec<FormerConfig>, BridgeError> {
         if self.dialect == Dialect::RNacos {
             return Ok(Vec::new());
         }
         let params = self.config_names(key, &[("search", "accurate"), ("pageNo", "1"), ("pageSize", "100")]);
-        let page = self.remote.get(self.pick("/v1/cs/history", "/v3/admin/cs/history/list"), &params).await?;
-        let entries: Vec<&Value> =
-            items(&page["pageItems"]).iter().filter(|entry| entry["publishType"] != "gray").collect();
+        let page: Page<SourceHistoryEntry> =
+            self.remote.get(self.pick("/v1/cs/history", "/v3/admin/cs/history/list"), &params).await?;
+        let entries: Vec<_> = page.page_items.iter().filter(|entry| !entry.is_gray()).collect();
         // An update or a deletion has the text *before* it. The entry below made that text.
-        let ends = entries.iter().enumerate().filter(|(_, entry)| text(entry, &["opType"]).trim() != "I");
+        let ends = entries.iter().enumerate().filter(|(_, entry)| entry.op_type.trim() != "I");
         let mut all = Vec::new();
         for (place, entry) in ends.take(limits::FORMER_CONFIGS).collect::<Vec<_>>().into_iter().rev() {
-            let id = entry["id"].to_string();
-            let params = self.config_names(key, &[("nid", id.trim_matches('"'))]);
-            let Some(version) = self.find(self.pick("/v1/cs/history", "/v3/admin/cs/history"), &params).await? else {
-                continue;
-            };
-            let end = VersionEnd {
-                revision: 0,
-                by: changed_by(entry, 0),
-                is_removal: text(entry, &["opType"]).trim() == "D",
-            };
-            let made = entries.get(place + 1).map_or_else(|| copied_at(end.by.at), |before| changed_by(before, 0));
-            let config = config(key, &version, made)
-                .ok()
-                .filter(|one| one.check().is_ok() && one.content.len() <= limits::CONFIG_BYTES);
-            all.extend(config.map(|config| FormerConfig { end, config }));
+            let Some(version) = self.former_version(key, entry).await? else { continue };
+            let end = VersionEnd { revision: 0, by: changed_by(&entry.change, 0), is_removal: entry.is_removal() };
+            let made =
+                entries.get(place + 1).map_or_else(|| copied_at(end.by.at), |before| changed_by(&before.change, 0));
+            let config = config(key, &version, made);
+            if config.check().is_ok() && config.content.len() <= limits::CONFIG_BYTES {
+                all.push(FormerConfig { end, config });
+            }
         }
         Ok(all)
+    }
+
+    /// Reads the content and the attributes of a history entry. None if Nacos no longer has it.
+    async fn former_version(
+        &self,
+        key: &ConfigKey,
+        entry: &SourceHistoryEntry,
+    ) -> Result<Option<ConfigDetail>, BridgeError> {
+        let id = match &entry.id {
+            NumberOrText::Number(id) => id.to_string(),
+            NumberOrText::Text(id) => id.clone(),
+        };
+        self.find(self.pick("/v1/cs/history", "/v3/admin/cs/history"), &self.config_names(key, &[("nid", &id)])).await
+    }
+
+    /// The names of the running gray releases of a config, as far as its history shows them. Nacos has no list of them.
+    pub(super) async fn gray_names(&self, key: &ConfigKey) -> Result<Vec<CompactString>, BridgeError> {
+        if self.dialect == Dialect::RNacos {
+            return Ok(Vec::new());
+        }
+        let mut entries = Vec::new();
+        let mut is_running = BTreeMap::new();
+        let mut take = |entry: SourceHistoryEntry| {
+            if entry.is_gray() {
+                entries.push(entry);
+            }
+        };
+        let path = self.pick("/v1/cs/history", "/v3/admin/cs/history/list");
+        self.pages(path, &self.config_names(key, &[("search", "accurate")]), 500, &mut take).await?;
+        for entry in entries {
+            let name = match &entry.gray_name {
+                None => self.former_version(key, &entry).await?.and_then(|version| version.gray_name),
+                name => name.clone(),
+            };
+            let name = name.ok_or_else(|| BridgeError::Malformed("a gray release has no name".into()))?;
+            // The newest entry comes first.
+            is_running.entry(name).or_insert(!entry.is_removal());
+        }
+        Ok(is_running.into_iter().filter_map(|(name, is_running)| is_running.then_some(name)).collect())
     }
 }
 
 impl NacosConnection {
-    /// A config with its attributes. `now` is its time if the server tells none.
+    /// Reads a config with its attributes. None if Nacos lacks it. `now` is its time of change if Nacos reports none.
     pub(super) async fn config(&self, key: &ConfigKey, now: Millis) -> Result<Option<Config>, BridgeError> {
         let server = &self.server;
         let found = match server.dialect {
@@ -147,45 +198,61 @@ impl NacosConnection {
             Dialect::Nacos3 => server.find("/v3/admin/cs/config", &server.config_names(key, &[])).await?,
             Dialect::RNacos => {
                 let params = server.config_names(key, &[("search", "accurate"), ("pageNo", "1"), ("pageSize", "100")]);
-                let page = server.remote.get("/v1/cs/configs", &params).await?;
-                let is_it = |one: &&Value| one["dataId"] == *key.id && one["group"] == *key.group;
-                let Some(mut found) = required(&page["pageItems"], "configs")?.iter().find(is_it).cloned() else {
-                    return Ok(None);
-                };
-                found["type"] = self.call("ConfigQueryRequest", grpc_names(key)).await?.content_type.into();
-                Some(found)
+                let page: Page<ConfigEntry> = server.remote.get("/v1/cs/configs", &params).await?;
+                let found = page.page_items.into_iter().find(|one| one.data_id == key.id && one.group == key.group);
+                let Some(ConfigEntry { content, mut attributes, .. }) = found else { return Ok(None) };
+                let content = content.ok_or_else(|| BridgeError::Malformed("the config has no content".into()))?;
+                attributes.r#type =
+                    self.call("ConfigQueryRequest", grpc_names(key)).await?.content_type.map(Into::into);
+                Some(ConfigDetail { content, attributes, ..ConfigDetail::default() })
             }
         };
-        found.map(|json| config(key, &json, changed_by(&json, now))).transpose()
+        Ok(found.map(|detail| config(key, &detail, changed_by(&detail.change, now))))
     }
 
-    /// The beta of a config.
+    /// Reads the beta of a config: its gray release for a list of client addresses. None if there is no beta.
     pub(super) async fn beta(&self, key: &ConfigKey, now: Millis) -> Result<Option<Config>, BridgeError> {
         if self.server.dialect == Dialect::RNacos {
             return Ok(None);
         }
         let path = self.server.pick("/v1/cs/configs", "/v3/admin/cs/config/beta");
-        let Some(json) = self.server.find(path, &self.server.config_names(key, &[("beta", "true")])).await? else {
+        let Some(detail) =
+            self.server.find::<ConfigDetail>(path, &self.server.config_names(key, &[("beta", "true")])).await?
+        else {
             return Ok(None);
         };
-        let rule: Value = serde_json::from_str(text(&json, &["grayRule"])).unwrap_or_default();
-        let audience = Audience::new(json["betaIps"].as_str().unwrap_or(text(&rule, &["expr"])), "").ok();
+        let rule = detail.gray_rule.as_deref().and_then(|json| serde_json::from_str::<GrayRule>(json).ok());
+        let audience = detail
+            .beta_ips
+            .clone()
+            .or(rule.map(|rule| rule.expr))
+            .and_then(|addresses| Audience::new(&addresses, "").ok());
         let audience = audience
             .filter(|some| *some != Audience::All)
             .ok_or_else(|| BridgeError::Malformed("the addresses of the beta".into()))?;
-        Ok(Some(Config { audience, ..config(key, &json, changed_by(&json, now))? }))
+        Ok(Some(Config { audience, ..config(key, &detail, changed_by(&detail.change, now)) }))
     }
 
-    /// Begins or ends the notices of changed texts.
+    /// The MD5 of the content that Nacos serves to a client with this tag. It queries as a client, because no admin API
+    /// shows a gray release by tag.
+    pub(super) async fn tag_md5(&self, key: &ConfigKey, tag: &str) -> Result<Option<String>, BridgeError> {
+        let mut body = grpc_names(key);
+        body["tag"] = tag.into();
+        Ok(self.call("ConfigQueryRequest", body).await?.md5)
+    }
+
+    /// Subscribes to the change notifications of a config, or unsubscribes if `listen` is false.
     pub(super) async fn listen(&self, key: &ConfigKey, md5: &str, listen: bool) -> Result<(), BridgeError> {
         let context = json!({"dataId": key.id, "group": key.group, "tenant": tenant(&key.namespace), "md5": md5});
         let body = json!({"listen": listen, "configListenContexts": [context], "module": "config"});
         self.call("ConfigBatchListenRequest", body).await.map(drop)
     }
 
-    /// Publishes a config or its beta. Nacos would clear some attributes that are left out, and keep others.
+    /// Writes a config or its beta to Nacos. Sends all attributes, even empty ones, because Nacos would clear some
+    /// omitted attributes and keep others.
     pub(super) async fn publish(&self, config: &Config) -> Result<(), BridgeError> {
-        let (mut body, of) = (grpc_names(&config.key), &config.attributes);
+        let mut body = grpc_names(&config.key);
+        let of = &config.attributes;
         let mut more = json!({"type": of.format.name(), "src_user": config.changed.name().unwrap_or("roster")});
         let names = ["desc", "appName", "config_tags", "encryptedDataKey", "use", "effect", "schema"];
         for (name, value) in
@@ -196,11 +263,12 @@ impl NacosConnection {
         if let Audience::Beta(addresses) = &config.audience {
             more["betaIps"] = addresses.as_str().into();
         }
-        (body["content"], body["additionMap"]) = (config.content.text().into(), more);
+        body["content"] = config.content.text().into();
+        body["additionMap"] = more;
         self.call("ConfigPublishRequest", body).await.map(drop)
     }
 
-    /// Removes a config, or its gray release with the name `gray`, which must be the beta.
+    /// Removes a config from Nacos if `gray` is empty, and otherwise only its beta.
     pub(super) async fn remove(&self, key: &ConfigKey, gray: &str) -> Result<(), BridgeError> {
         if gray.is_empty() {
             return self.call("ConfigRemoveRequest", grpc_names(key)).await.map(drop);
@@ -225,7 +293,7 @@ mod tests {
             json!("2026-12-25T01:23:25.784+00:00"),
             json!("2026-12-24T21:53:25.784-0330"),
         ] {
-            assert_eq!(time(&form), Some(1_798_161_805_784), "{form}");
+            assert_eq!(time(&serde_json::from_value(form.clone()).expect("a time")), Some(1_798_161_805_784), "{form}");
         }
     }
 }

@@ -10,7 +10,7 @@ use tokio::{sync::watch, time::sleep};
 use crate::{
     nacos::NacosServer,
     remote::{AGENT, BridgeError, RESPONSE_BYTES, RemoteServer, ServerUrl, TIMEOUT},
-    task::BEAT,
+    task::CHECK_INTERVAL,
 };
 
 /// The shortest pause between two health checks of a handshake.
@@ -29,6 +29,7 @@ pub(super) struct NacosConnection {
 }
 
 impl NacosConnection {
+    /// Connects to the gRPC port of the server and does the handshake of a client. `receive` gets each push.
     pub(super) async fn open(server: NacosServer, receive: PushReceiver) -> Result<Self, BridgeError> {
         let main = &server.remote.url;
         let url = ServerUrl { is_tls: server.grpc_tls, port: main.port.saturating_add(GRPC_OFFSET), ..main.clone() };
@@ -51,19 +52,21 @@ impl NacosConnection {
         Ok(Self { server, channel, end, stream })
     }
 
-    /// Sends a request. Fails unless it succeeds.
+    /// Sends a rate-limited gRPC request of the type `kind`, after logging in if needed. An error response of Nacos
+    /// becomes an `Err`.
     pub(super) async fn call(&self, kind: &str, body: Value) -> Result<MessageHead, BridgeError> {
         let token = self.server.remote.token().await?;
         self.send(kind, body, token).await
     }
 
+    /// Sends a request with this token, once the rate limit allows it.
     async fn send(&self, kind: &str, body: Value, token: Option<String>) -> Result<MessageHead, BridgeError> {
         let remote = &self.server.remote;
         remote.pacer.wait(1).await;
         self.channel.call(kind, body, token).await.map_err(|error| bridge_error(remote, error))
     }
 
-    /// Sends a request about a service.
+    /// Like [`Self::call`], but adds the names of `service` to the body, and discards the response.
     pub(super) async fn call_for(&self, kind: &str, service: &ServiceKey, mut body: Value) -> Result<(), BridgeError> {
         let ServiceKey { namespace, group, name } = service;
         for (member, value) in
@@ -74,7 +77,8 @@ impl NacosConnection {
         self.call(kind, body).await.map(drop)
     }
 
-    /// Succeeds if the server still knows this connection. Then it has not restarted, and what it said before counts.
+    /// Sends a health check. Success proves that the server has not restarted since the handshake, so its earlier
+    /// answers are not those of an empty, restarted Nacos.
     pub(super) async fn check(&self) -> Result<(), BridgeError> {
         self.send("HealthCheckRequest", json!({"module": "internal"}), None).await.map(drop)
     }
@@ -84,11 +88,12 @@ impl NacosConnection {
         let mut end = self.end.clone();
         tokio::select! {
             _ = end.changed() => Err(BridgeError::Unreachable(format!("{}: {}", self.server.remote.url.root(), *self.end.borrow()))),
-            () = sleep(BEAT) => self.check().await,
+            () = sleep(CHECK_INTERVAL) => self.check().await,
         }
     }
 }
 
+/// Converts an error of the gRPC client into an error for the operator.
 fn bridge_error(remote: &RemoteServer, error: NacosClientError) -> BridgeError {
     match error {
         NacosClientError::Refused { request, code, message } => remote.refusal(&request, code, &message),

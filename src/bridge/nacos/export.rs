@@ -15,11 +15,13 @@ use tokio::time::timeout;
 use crate::{
     nacos::{NacosServer, connection::NacosConnection, queue::SourceItem, session::PARALLEL},
     remote::BridgeError,
-    task::{BEAT, BridgeTask},
+    task::{BridgeTask, CHECK_INTERVAL},
 };
 
 /// The longest backoff after Nacos has refused a batch. The first retries come soon, because some errors are transient.
 const REFUSED_MILLIS: Millis = 30_000;
+/// How long the other members keep the connections of a member that has ended (`nacos.naming.client.expired.time`).
+const FROZEN_MILLIS: Millis = 180_000;
 
 type ExportBatch = BTreeMap<Address, Instance>;
 
@@ -29,30 +31,41 @@ struct ExportedService {
     registered: ExportBatch,
     /// Whether Nacos may have something else, because an answer is missing.
     is_uncertain: bool,
-    /// With the reason.
+    /// The instances that Nacos has refused, each with the reason. They are left out until they change or a retry is
+    /// due.
     refused: BTreeMap<Address, (Instance, String)>,
     /// The current backoff.
     pause: Millis,
 }
 
-/// Keeps Roster's instances registered. Never completes.
+/// Keeps Roster's instances registered in Nacos, and connects to the next server after a failure. Returns only when the
+/// migration has ended or has no URL.
 pub(crate) async fn run(task: &BridgeTask) {
     // The last connection stays until the next one has registered everything. Nacos may still have it.
     let mut last = None;
+    // The ids of ended connections that Nacos may still list.
+    let mut frozen = BTreeSet::new();
     // The two exporting nodes begin at different servers.
     for attempt in task.runtime().cluster().rank_for(&task.origin.name).unwrap_or_default().. {
         let Some(migration) = settings(task) else { return };
         let Some(url) = migration.remote.urls.get(attempt % migration.remote.urls.len().max(1)) else { return };
         let session = async {
-            let server = NacosServer::open(&migration, url, migration.rate / 10).await?;
+            let server = NacosServer::open(&task.origin.mark, &migration, url, migration.rate / 10).await?;
             server.require_writable()?;
+            let is_single = server.members().await.is_ok_and(|members| members.len() <= 1);
             let nacos = NacosConnection::open(server, Box::new(|_| {})).await?;
             task.reset();
-            task.status.lock().connection.clone_from(&nacos.stream.connection_id);
+
             let end = tokio::select! {
                 end = keep_alive(task, &migration, &nacos) => end,
+                never = wait_for_thaw(task, &nacos, &mut frozen) => match never {},
                 never = export(task, &nacos, &mut last) => match never {},
             };
+            let mut status = task.status.lock();
+            if end.is_err() && !is_single && status.exported > 0 {
+                frozen.extend(nacos.stream.connection_id.clone());
+                status.frozen_until = Some(task.runtime().clock().now().wall + FROZEN_MILLIS);
+            }
             last.get_or_insert(nacos);
             end
         };
@@ -62,36 +75,63 @@ pub(crate) async fn run(task: &BridgeTask) {
     }
 }
 
+/// The current settings of the migration. None if it has ended.
 fn settings(task: &BridgeTask) -> Option<Migration> {
     task.latest(|origin| origin.migration().cloned())?
 }
 
-/// Returns when the settings change.
+/// Polls until Nacos has dropped `frozen`, the ids of our earlier connections to a failed member, and then clears the
+/// warning about them. Never completes.
+///
+/// Waiting is the only remedy: nobody can deregister their instances, and disabling them would also hide a provider
+/// that returns to Nacos.
+async fn wait_for_thaw(task: &BridgeTask, nacos: &NacosConnection, frozen: &mut BTreeSet<String>) -> Infallible {
+    while !frozen.is_empty() {
+        tokio::time::sleep(2 * CHECK_INTERVAL).await;
+        if let Ok(listed) = nacos.server.client_ids().await {
+            frozen.retain(|id| listed.contains(id));
+        }
+    }
+    task.status.lock().frozen_until = None;
+    std::future::pending().await
+}
+
+/// Checks the connection every second. Fails when it breaks, and returns `Ok` when the settings of the migration
+/// change, so that the caller reconnects.
 async fn keep_alive(task: &BridgeTask, migration: &Migration, nacos: &NacosConnection) -> Result<(), BridgeError> {
     while settings(task).as_ref() == Some(migration) {
-        task.hear();
+        task.record_contact();
         nacos.beat().await?;
     }
     Ok(())
 }
 
+/// Registers all services over this connection, and then each service that changes, with backoff after failures. Closes
+/// `last`, the previous connection, after the first pass, so that Nacos lists the instances without a gap.
 async fn export(task: &BridgeTask, nacos: &NacosConnection, last: &mut Option<NacosConnection>) -> Infallible {
-    let (_announced, mut changes) =
-        (task.runtime().reader().watch_services(), task.connections.service_watches().begin());
+    let _announced = task.runtime().reader().watch_services();
+    let mut changes = task.connections.service_watches().begin();
     changes.add_everything();
     let mut unsent: BTreeSet<Arc<ServiceKey>> =
         task.views().services(None).map(|service| service.key.clone()).collect();
-    let (mut services, mut count) = (BTreeMap::<Arc<ServiceKey>, ExportedService>::new(), 0);
-    let (mut due, mut retries) = (DelayedTasks::default(), DelayedTasks::default());
+    let mut services = BTreeMap::<Arc<ServiceKey>, ExportedService>::new();
+    let mut count = 0;
+    let mut due = DelayedTasks::default();
+    let mut retries = DelayedTasks::default();
     loop {
-        let changed = match due.is_empty() && unsent.is_empty() {
-            true => timeout(BEAT / 5, changes.changed()).await.ok(),
-            false => changes.changed().now_or_never(),
+        let changed = if due.is_empty() && unsent.is_empty() {
+            timeout(CHECK_INTERVAL / 5, changes.changed()).await.ok()
+        } else {
+            changes.changed().now_or_never()
         };
         let now = task.now();
-        changed.into_iter().flatten().for_each(|key| due.add(key, (), now));
+        for key in changed.into_iter().flatten() {
+            due.add(key, (), now);
+        }
         while let Some((key, ())) = retries.pop_due(now) {
-            services.get_mut(&key).into_iter().for_each(|service| service.refused.clear());
+            if let Some(service) = services.get_mut(&key) {
+                service.refused.clear();
+            }
             due.add(key, (), now);
         }
         let urgent = std::iter::from_fn(|| due.pop_due(now)).map(|(key, ())| key).take(PARALLEL);
@@ -131,8 +171,9 @@ async fn export(task: &BridgeTask, nacos: &NacosConnection, last: &mut Option<Na
 }
 
 impl ExportedService {
-    /// Registers what Roster has now. One bad instance makes Nacos refuse a whole batch, so new instances are then added by halves.
-    /// Each attempt has all instances that stay, because a batch replaces the last one.
+    /// Makes the batch of a service in Nacos equal to Roster's instances. One bad instance makes Nacos refuse a whole
+    /// batch, so after a refusal the new instances are bisected to find it. Each attempt includes all accepted
+    /// instances, because a batch replaces the previous batch.
     async fn update(
         &mut self,
         task: &BridgeTask,
@@ -175,6 +216,8 @@ impl ExportedService {
         if wanted == self.registered { Ok(()) } else { self.send(task, nacos, key, wanted).await }
     }
 
+    /// Registers `batch` in place of the previous batch. Sets `is_uncertain` unless Nacos has clearly accepted or
+    /// refused it.
     async fn send(
         &mut self,
         task: &BridgeTask,

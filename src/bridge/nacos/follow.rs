@@ -1,5 +1,5 @@
-//! Keeps Roster equal to Nacos. A push is only a signal to read an item. Lists find new items, and a periodic resync finds the changes
-//! that Nacos does not announce.
+//! Keeps Roster equal to Nacos. A push is only a signal to read an item. Lists find new items, and a periodic resync
+//! finds the changes that Nacos does not announce.
 
 use std::{
     collections::BTreeSet,
@@ -14,7 +14,7 @@ use std::{
 use compact_str::CompactString;
 use futures_util::{FutureExt, StreamExt, future::select_all, stream::FuturesUnordered};
 use parking_lot::Mutex;
-use roster_model::{CommittedKey, ConfigKey, Migration, Tick};
+use roster_model::{ConfigKey, Migration, Tick};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::{
@@ -22,7 +22,9 @@ use tokio::{
     time::{Instant, sleep},
 };
 
+use super::session::SessionMode;
 use crate::{
+    blocker::{BlockerKind, Difference},
     nacos::{
         Dialect, NacosServer,
         catalog::PushDigest,
@@ -31,13 +33,17 @@ use crate::{
         session::{MigrationSession, PARALLEL},
     },
     remote::BridgeError,
-    task::{BEAT, BridgeTask},
+    task::{BridgeTask, CHECK_INTERVAL},
 };
 
 /// The pause after reading the lists is so many times as long as the read.
 const LISTING_SHARE: u32 = 20;
 /// The resync reads `rate / RESYNC_SHARE` items per second.
 const RESYNC_SHARE: u32 = 100;
+/// Replaces [`LISTING_SHARE`] during the first copy and after a failure.
+const URGENT_LISTING_SHARE: u32 = 4;
+/// How often a failed read of the lists is repeated before the session ends.
+const LISTING_RETRIES: u32 = 5;
 
 /// The work of a connection ends only with an error.
 type SessionEnd = Result<Infallible, BridgeError>;
@@ -56,6 +62,7 @@ struct PushedItem {
     data_id: Option<CompactString>,
 }
 
+/// The read queue with a signal for its reader, shared between the push callback and the mirror.
 #[derive(Default)]
 struct SharedQueue {
     queue: Mutex<ReadQueue>,
@@ -63,11 +70,15 @@ struct SharedQueue {
 }
 
 impl SharedQueue {
+    /// Queues an item and wakes the reader. With `changed`, the time of an announced change, the item is read before
+    /// the backlog.
     fn add(&self, item: &SourceItem, changed: Option<Tick>) {
         self.queue.lock().add(item, changed);
         self.wake.notify_one();
     }
 
+    /// Handles a push of Nacos by queueing the service or config that it names. Returns None if the push is malformed
+    /// or names an unknown config.
     fn receive(&self, now: Tick, body: &[u8]) -> Option<()> {
         let push: PushedItem = serde_json::from_slice(body).ok()?;
         if let Some(service) = push.service_info {
@@ -84,6 +95,7 @@ impl SharedQueue {
     }
 }
 
+/// The state of the loops that keep Roster equal to Nacos over one connection.
 struct NacosMirror<'a> {
     session: MigrationSession<'a>,
     shared: Arc<SharedQueue>,
@@ -95,12 +107,14 @@ struct NacosMirror<'a> {
     lists_work: AtomicBool,
 }
 
-/// The pause after reading lists. The faster of the last two reads counts, so one slow read does not hide new services for a minute.
+/// The pause after reading the lists: `share` times as long as the read `took`, from 1 to 60 s, to limit the load on
+/// Nacos. `before` remembers the previous read. The faster of both counts, so that one slow read does not hide new
+/// services for a minute.
 fn list_pause(took: Duration, before: &mut Duration, share: u32) -> Duration {
-    (took.min(std::mem::replace(before, took)) * share).clamp(BEAT, 60 * BEAT)
+    (took.min(std::mem::replace(before, took)) * share).clamp(CHECK_INTERVAL, 60 * CHECK_INTERVAL)
 }
 
-/// Follows Nacos, at one server after the other. Never completes.
+/// Mirrors Nacos into Roster from one server, and moves on to the next after each failure. Never completes.
 pub(crate) async fn run(task: &BridgeTask, migration: &Migration) {
     for url in migration.remote.urls.iter().cycle() {
         let Err(error) = follow(task, migration, url).await;
@@ -108,17 +122,21 @@ pub(crate) async fn run(task: &BridgeTask, migration: &Migration) {
     }
 }
 
+/// Connects to one server, and runs all loops of the mirror until one of them fails.
 async fn follow(task: &BridgeTask, migration: &Migration, url: &str) -> SessionEnd {
     // Each of the two exports has a tenth.
-    let server = NacosServer::open(migration, url, migration.rate - migration.rate / 5).await?;
-    let (shared, runtime) = (Arc::new(SharedQueue::default()), task.connections.runtime().clone());
-    let (queue, is_scanned) = (shared.clone(), AtomicBool::new(server.dialect != Dialect::Nacos3));
+    let server = NacosServer::open(&task.origin.mark, migration, url, migration.rate - migration.rate / 5).await?;
+    let shared = Arc::new(SharedQueue::default());
+    let runtime = task.connections.runtime().clone();
+    let queue = shared.clone();
+    let is_scanned = AtomicBool::new(server.dialect != Dialect::Nacos3);
     let receive = move |body: &[u8]| queue.receive(runtime.clock().tick(), body).unwrap_or_default();
     let nacos = NacosConnection::open(server, Box::new(receive)).await?;
     task.reset();
-    task.status.lock().connection.clone_from(&nacos.stream.connection_id);
-    let (session, is_listed, lists_work) =
-        (MigrationSession::new(task, migration, nacos, false), false.into(), false.into());
+
+    let session = MigrationSession::new(task, migration, nacos, SessionMode::Follow);
+    let is_listed = false.into();
+    let lists_work = false.into();
     let this = NacosMirror { session, shared, is_scanned, is_listed, lists_work };
     let parts = [
         this.beat().boxed(),
@@ -132,30 +150,33 @@ async fn follow(task: &BridgeTask, migration: &Migration, url: &str) -> SessionE
 }
 
 impl NacosMirror<'_> {
-    /// Checks the connection. Once everything was read, each answer confirms what is imported.
+    /// Checks the connection every second, until it fails. While the lists can be read, each answer counts as contact
+    /// with Nacos, and after the first full copy it also confirms the imported instances.
     async fn beat(&self) -> SessionEnd {
         let task = self.session.task;
         loop {
             self.session.nacos.beat().await?;
             match (self.lists_work.load(Relaxed), self.note_progress()) {
                 (true, true) => task.confirm().await,
-                (true, false) => task.hear(),
+                (true, false) => task.record_contact(),
                 (false, _) => {}
             }
         }
     }
 
-    /// Returns whether everything was read once.
+    /// Copies the progress of the queue into the report. Returns whether the first full copy is complete.
     fn note_progress(&self) -> bool {
         let queue = self.shared.queue.lock();
         let (read, all) = queue.progress();
         let mut status = self.session.task.status.lock();
-        (status.progress, status.failing) = ((read, all), queue.failing.len());
+        status.progress = (read, all);
+        status.failing = queue.failing.len();
         status.is_complete |= read == all && self.is_listed.load(Relaxed);
         status.is_complete
     }
 
-    /// Reads what is due. Announced changes have readers of their own, so they do not wait for the first copy.
+    /// Reads queued items concurrently, for ever. Half of the slots are reserved for announced changes, so that these
+    /// do not wait for the first copy.
     async fn read(&self) -> SessionEnd {
         let mut running = FuturesUnordered::new();
         loop {
@@ -171,10 +192,13 @@ impl NacosMirror<'_> {
         }
     }
 
+    /// Subscribes to an item, or unsubscribes if it is obsolete, and synchronizes it. Then gives the outcome to the
+    /// queue and the differences to the report. A service that cannot be read keeps its imported instances.
     async fn read_item(&self, item: SourceItem, state: ItemState) {
-        let (MigrationSession { task, nacos, .. }, summary) = (&self.session, state.summary.unwrap_or_default());
+        let MigrationSession { task, nacos, .. } = &self.session;
+        let summary = state.summary.unwrap_or_default();
         let wanted = !state.is_obsolete;
-        // First, so that no change is missed.
+        // Subscribe before the read, so that no change is missed.
         let subscribed = match &item {
             _ if state.is_subscribed == wanted => Ok(()),
             SourceItem::Service(key) => {
@@ -189,19 +213,22 @@ impl NacosMirror<'_> {
             task.importer.lock().keep(task.views(), key);
         }
         self.shared.queue.lock().end(&item, digest, wanted && subscribed.is_ok(), read.is_err() || subscribed.is_err());
-        let mut differences = read.unwrap_or_else(|error| vec![error.to_string()]);
-        differences.extend(subscribed.err().map(|error| format!("its changes arrive late: {error}")));
-        task.note(item, if wanted { differences } else { Vec::new() });
+        let mut differences = read.unwrap_or_else(|error| vec![item.unreadable(&error)]);
+        differences.extend(subscribed.err().map(|error| Difference::note(format!("its changes arrive late: {error}"))));
+        task.record(item, if wanted { differences } else { Vec::new() });
     }
 
-    /// Reads the lists again and again. If that fails for long, the next server is tried.
+    /// Periodically lists the services and configs of both sides, and queues what is new, changed or gone. Ends the
+    /// session after repeated failures, so that the next server is tried.
     async fn list(&self) -> SessionEnd {
-        let (mut failures, mut took) = (0, Duration::ZERO);
+        let mut failures = 0;
+        let mut took = Duration::ZERO;
         loop {
-            let (began, is_scanned) = (Instant::now(), self.is_scanned.load(Relaxed));
+            let began = Instant::now();
+            let is_scanned = self.is_scanned.load(Relaxed);
             match self.session.list().await {
                 Ok(mut listing) => {
-                    for item in self.own_items() {
+                    for item in self.session.own_items() {
                         listing.entry(item).or_default();
                     }
                     self.shared.queue.lock().listed(listing);
@@ -209,7 +236,7 @@ impl NacosMirror<'_> {
                     self.is_listed.fetch_or(is_scanned, Relaxed);
                     failures = 0;
                 }
-                Err(error) if failures == 5 => return Err(error),
+                Err(error) if failures == LISTING_RETRIES => return Err(error),
                 Err(error) => {
                     self.session.task.fail(&error);
                     failures += 1;
@@ -217,40 +244,30 @@ impl NacosMirror<'_> {
             }
             self.lists_work.store(failures == 0, Relaxed);
             let is_routine = failures == 0 && self.note_progress();
-            sleep(list_pause(began.elapsed(), &mut took, if is_routine { LISTING_SHARE } else { 4 })).await;
+            sleep(list_pause(
+                began.elapsed(),
+                &mut took,
+                if is_routine { LISTING_SHARE } else { URGENT_LISTING_SHARE },
+            ))
+            .await;
         }
     }
 
-    /// What Roster has or its clients ask for. Each is read singly, because the lists of Nacos may lack it.
-    fn own_items(&self) -> Vec<SourceItem> {
-        let task = self.session.task;
-        let services = task.views().services(None).filter(|service| !service.key.name.trim().is_empty());
-        let mut all: Vec<_> = services.map(|service| SourceItem::Service(service.key.clone())).collect();
-        if let Ok(configs) = task.runtime().reader().committed_configs() {
-            all.extend(configs.keys().cloned().map(SourceItem::Config));
-        }
-        if let Ok(state) = task.group.state() {
-            let copied = state.copied_keys(Some(CommittedKey::Config(ConfigKey::default(), "".into())));
-            all.extend(copied.map_while(|key| {
-                if let CommittedKey::Config(key, _) = key { Some(SourceItem::Config(key.clone())) } else { None }
-            }));
-        }
-        all
-    }
-
+    /// The pause between two items of the resync, which keeps it at a small part of the rate limit.
     fn resync_pause(&self) -> Duration {
         Duration::from_secs(1) * RESYNC_SHARE / self.session.migration.rate.max(1)
     }
 
-    /// Reads all items in turn: settings, attributes and accounts change without a push.
+    /// Slowly queues all known items for another read, round after round, and pauses while there is a backlog. That is
+    /// needed because settings, attributes and accounts change without a push. Never completes.
     async fn resync(&self) -> SessionEnd {
         loop {
-            sleep(2 * BEAT).await;
+            sleep(2 * CHECK_INTERVAL).await;
             let items = self.shared.queue.lock().items();
             for item in items {
                 sleep(self.resync_pause()).await;
                 while !self.shared.queue.lock().is_idle() {
-                    sleep(BEAT).await;
+                    sleep(CHECK_INTERVAL).await;
                 }
                 if self.shared.queue.lock().contains(&item) {
                     self.shared.add(&item, None);
@@ -259,16 +276,20 @@ impl NacosMirror<'_> {
         }
     }
 
-    /// Finds the namespaces of Nacos 3 that nobody created. New clients are asked at once, and the others in turn.
+    /// Finds the namespaces that clients of Nacos 3 use but nobody created, by looking up what each client publishes:
+    /// new clients at once, and known ones a few at a time. Idle for other versions. Never completes.
     async fn scan(&self) -> SessionEnd {
-        let (server, mut known, mut turn) = (&self.session.nacos.server, BTreeSet::new(), Vec::new());
+        let server = &self.session.nacos.server;
+        let mut known = BTreeSet::new();
+        let mut turn = Vec::new();
         if server.dialect != Dialect::Nacos3 {
             return std::future::pending().await;
         }
         let mut took = Duration::ZERO;
         loop {
             let began = Instant::now();
-            let (all, pause) = (server.client_ids().await, list_pause(began.elapsed(), &mut took, LISTING_SHARE));
+            let all = server.client_ids().await;
+            let pause = list_pause(began.elapsed(), &mut took, LISTING_SHARE);
             let scan = async {
                 let all = all?;
                 if turn.is_empty() {
@@ -279,30 +300,33 @@ impl NacosMirror<'_> {
                 known = all;
                 Ok::<_, BridgeError>(())
             };
-            let fault = scan.await.err().map(|error| format!("namespaces that nobody created may be missing: {error}"));
-            self.session.task.note("clients", fault.into_iter().collect());
+            let fault = scan.await.err().map(|error| {
+                BlockerKind::UncheckedData.because(format!("namespaces that nobody created may be missing: {error}"))
+            });
+            self.session.task.record("clients", fault.into_iter().collect());
             self.is_scanned.store(true, Relaxed);
             sleep(pause).await;
         }
     }
 
-    /// Reads the configs that change in Roster, and all of them when their direction changes.
+    /// After `switch-config`, queues each config that changes in Roster, so that it is written to Nacos. Queues all
+    /// configs whenever the direction is switched.
     async fn watch(&self) -> SessionEnd {
-        let (task, mut was_switched) = (self.session.task, self.session.is_switched());
+        let task = self.session.task;
+        let mut was_switched = self.session.is_switched();
         let mut configs = task.connections.config_watches().begin();
         configs.add_everything();
         loop {
-            let changed = tokio::time::timeout(BEAT / 5, configs.changed()).await.unwrap_or_default();
+            let changed = tokio::time::timeout(CHECK_INTERVAL / 5, configs.changed()).await.unwrap_or_default();
             let is_switched = self.session.is_switched();
             for key in changed.into_iter().filter(|_| is_switched) {
                 self.shared.add(&SourceItem::Config(ConfigKey::clone(&key)), Some(task.now()));
             }
             if std::mem::replace(&mut was_switched, is_switched) != is_switched {
                 let items = self.shared.queue.lock().items();
-                items
-                    .iter()
-                    .filter(|item| matches!(item, SourceItem::Config(_)))
-                    .for_each(|item| self.shared.add(item, None));
+                for item in items.iter().filter(|item| matches!(item, SourceItem::Config(_))) {
+                    self.shared.add(item, None);
+                }
             }
         }
     }

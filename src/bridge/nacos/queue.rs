@@ -44,6 +44,7 @@ pub(super) struct ItemSummary {
 /// Items, each with its summary if the lists of Nacos have it.
 pub(super) type SourceListing = BTreeMap<SourceItem, Option<ItemSummary>>;
 
+/// What the queue knows about one item.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ItemState {
     pub(super) summary: Option<ItemSummary>,
@@ -63,6 +64,7 @@ pub(super) struct ItemState {
     failures: u32,
 }
 
+/// All known items, and the order in which the due items are read.
 #[derive(Default)]
 pub(super) struct ReadQueue {
     items: BTreeMap<SourceItem, ItemState>,
@@ -78,7 +80,7 @@ pub(super) struct ReadQueue {
 }
 
 impl ReadQueue {
-    /// How many items were read once, and how many there are.
+    /// `(done, all)` for the first copy. An item is done when it was read once, or has failed [`ATTEMPTS`] times.
     pub(super) fn progress(&self) -> (usize, usize) {
         (self.items.len() - self.unread.len(), self.items.len())
     }
@@ -91,11 +93,13 @@ impl ReadQueue {
         self.items.contains_key(item)
     }
 
+    /// Whether the backlog is empty. Urgent and running reads do not count.
     pub(super) fn is_idle(&self) -> bool {
         self.backlog.is_empty()
     }
 
-    /// Queues an item. If it has `changed`, it goes before the backlog.
+    /// Queues an item for reading, at most once, and returns its state. With `changed`, the time of an announced
+    /// change, it goes before the backlog. An item that is being read is queued when that read ends.
     pub(super) fn add(&mut self, item: &SourceItem, changed: Option<Tick>) -> &mut ItemState {
         let state = self.items.entry(item.clone()).or_insert_with(|| {
             if let SourceItem::Service(key) = item {
@@ -112,12 +116,14 @@ impl ReadQueue {
                 self.backlog.insert(item.clone());
             }
         }
-        (state.is_due, state.changed) = (true, state.changed.or(changed));
+        state.is_due = true;
+        state.changed = state.changed.or(changed);
         state
     }
 
-    /// Nacos has pushed a service with this group and name. The first push only answers the subscription, unless it differs from what
-    /// was read. Without this, a copy would read each service twice.
+    /// Queues the services with this group and name after a push, in all namespaces. The first push of a service only
+    /// answers the subscription, and is ignored if `digest` matches what was read. Otherwise the first copy would read
+    /// each service twice.
     pub(super) fn pushed(&mut self, names: &(CompactString, CompactString), digest: Option<PushDigest>, now: Tick) {
         for item in self.namesakes.get(names).cloned().unwrap_or_default() {
             let Some(state) = self.items.get_mut(&item) else { continue };
@@ -130,7 +136,8 @@ impl ReadQueue {
         }
     }
 
-    /// Takes all items that either side names. Those that are new, different, gone or failed are read.
+    /// Compares a new listing of both sides with the known items, and queues the items that are new, changed or gone,
+    /// or whose last read has failed.
     pub(super) fn listed(&mut self, listing: SourceListing) {
         for item in self.items.keys().filter(|item| !listing.contains_key(item)).cloned().collect::<Vec<_>>() {
             self.add(&item, None).is_obsolete = true;
@@ -142,34 +149,43 @@ impl ReadQueue {
                 .is_none_or(|known| known.summary != summary || known.failures > 0 || known.is_obsolete)
             {
                 let state = self.add(&item, None);
-                (state.summary, state.is_obsolete) = (summary, false);
+                state.summary = summary;
+                state.is_obsolete = false;
             }
         }
     }
 
-    /// The next item to read.
+    /// Takes the next item to read, urgent items first, and marks it as running until [`Self::end`]. Also returns its
+    /// previous state.
     pub(super) fn begin(&mut self, urgent_only: bool) -> Option<(SourceItem, ItemState)> {
         let item = self.urgent.pop_front().or_else(|| if urgent_only { None } else { self.backlog.pop_first() })?;
         let state = self.items.get_mut(&item)?;
         let before = state.clone();
-        (state.is_running, state.is_due, state.changed) = (true, false, None);
+        state.is_running = true;
+        state.is_due = false;
+        state.changed = None;
         Some((item, before))
     }
 
-    /// A read has ended.
+    /// Records the outcome of a read. Queues the item again if it has changed meanwhile or has failed for the first
+    /// time, and forgets it if it is obsolete. `digest` is that of the instances that were read.
     pub(super) fn end(&mut self, item: &SourceItem, digest: Option<PushDigest>, is_subscribed: bool, has_failed: bool) {
         let Some(state) = self.items.get_mut(item) else { return };
-        (state.is_running, state.is_subscribed, state.digest) = (false, is_subscribed, digest);
+        state.is_running = false;
+        state.is_subscribed = is_subscribed;
+        state.digest = digest;
         if let Some((_, at)) = state.early_push.take().filter(|(pushed, _)| Some(*pushed) != digest) {
-            (state.is_due, state.changed) = (true, Some(at));
+            state.is_due = true;
+            state.changed = Some(at);
         }
         state.failures = if has_failed { state.failures.saturating_add(1) } else { 0 };
         if !(1..ATTEMPTS).contains(&state.failures) {
             self.unread.remove(item);
         }
-        match state.failures >= ATTEMPTS && !state.is_obsolete {
-            true => self.failing.insert(item.clone()),
-            false => self.failing.remove(item),
+        if state.failures >= ATTEMPTS && !state.is_obsolete {
+            self.failing.insert(item.clone())
+        } else {
+            self.failing.remove(item)
         };
         // The first retry does not wait for the next list, which may be a minute away.
         if state.is_due || state.failures == 1 {

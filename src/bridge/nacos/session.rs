@@ -13,18 +13,20 @@ use roster_cluster::raft::GroupError;
 use roster_engine::{
     import::{
         ImportedService,
-        copy::{digest, plan_copy},
+        copy::{CopyConflict, digest, plan_copy},
     },
     node::{Input, NodeError},
     registry::address,
     state_machine::State,
 };
 use roster_model::{
-    Audience, CommittedKey, CommittedValue, Config, ConfigKey, DEFAULT_NAMESPACE, Instance, Migration, Millis, Origin,
-    OriginOperation, ParamName, Proposal, ServiceKey, Tick, ValueCopy, check_param,
+    Audience, CommittedKey, CommittedValue, Config, ConfigKey, DEFAULT_NAMESPACE, FIRST_ADMIN, Instance, Migration,
+    Millis, Origin, OriginOperation, ParamName, Proposal, ServiceKey, Tick, User, ValueCopy, check_param,
 };
 
+use super::accounts::is_factory_password;
 use crate::{
+    blocker::{BlockerKind, Difference},
     nacos::{
         catalog::{InstanceCounts, PushDigest, SourceService},
         configs::copied_at,
@@ -39,15 +41,32 @@ use crate::{
 pub(super) const PARALLEL: usize = 16;
 
 /// What could not be made equal, for people.
-type Differences = Result<Vec<String>, BridgeError>;
+type Differences = Result<Vec<Difference>, BridgeError>;
+
+/// In the error of a Nacos that cannot read betas.
+const NO_BETAS: &str = "query beta data error";
+/// The database of Nacos counts as intact if it still has this percentage of the copied values of a kind.
+const INTACT_PERCENT: usize = 90;
+/// How long that verdict is cached, because it takes a scan of all copied keys.
+const INTACT_CACHE_MILLIS: Millis = 1_000;
+
+/// What a session does with a value that can be copied.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum SessionMode {
+    /// The session copies the value.
+    Follow,
+    /// The session skips the value. This shows what a migration could not copy.
+    Preview,
+    /// The session reports the value as a difference. This shows what would be lost if the migration ended now.
+    Compare,
+}
 
 /// A migration, as long as one connection lives.
 pub(super) struct MigrationSession<'a> {
     pub(super) task: &'a BridgeTask,
     pub(super) migration: &'a Migration,
     pub(super) nacos: NacosConnection,
-    /// Whether it changes nothing.
-    is_dry: bool,
+    mode: SessionMode,
     began: Tick,
     /// The namespaces in which clients of Nacos 3 have instances.
     pub(super) namespaces: Mutex<BTreeSet<CompactString>>,
@@ -55,9 +74,13 @@ pub(super) struct MigrationSession<'a> {
     pub(super) seen: Mutex<BTreeSet<CommittedKey>>,
     /// The last answer of [`MigrationSession::is_deleted`] for a kind of value, with its time.
     intact: Mutex<Vec<(CommittedKey, Tick, bool)>>,
+    /// The gray releases of each config. Its history is read again only after a notice.
+    gray_names: Mutex<BTreeMap<ConfigKey, Vec<CompactString>>>,
+    /// The last password hash of the preset admin, and whether it is that of the factory password.
+    admin_hash: Mutex<(CompactString, bool)>,
 }
 
-/// What a value is within its item, for people.
+/// Names a value in the text of a difference. The service or config is left out, because the report puts it in front.
 fn describe(key: &CommittedKey) -> String {
     match key {
         CommittedKey::Service(_) => "the definition".to_owned(),
@@ -72,21 +95,55 @@ fn describe(key: &CommittedKey) -> String {
     }
 }
 
+impl SourceItem {
+    /// The difference for an item that cannot be read or copied.
+    pub(super) fn unreadable(&self, error: &BridgeError) -> Difference {
+        let kind = match self {
+            Self::Config(_) => BlockerKind::UncheckedData,
+            Self::Accounts => BlockerKind::Accounts,
+            Self::Namespaces | Self::Service(_) => BlockerKind::NotCopied,
+        };
+        kind.because(error)
+    }
+}
+
+/// Turns messages into differences that cause the blocker `not-copied`.
+fn not_copied(faults: Vec<String>) -> Vec<Difference> {
+    faults.into_iter().map(|fault| BlockerKind::NotCopied.because(fault)).collect()
+}
+
 impl<'a> MigrationSession<'a> {
-    pub(super) fn new(task: &'a BridgeTask, migration: &'a Migration, nacos: NacosConnection, is_dry: bool) -> Self {
-        let (namespaces, seen, intact) = Default::default();
-        Self { task, migration, nacos, is_dry, began: task.now(), namespaces, seen, intact }
+    pub(super) fn new(
+        task: &'a BridgeTask,
+        migration: &'a Migration,
+        nacos: NacosConnection,
+        mode: SessionMode,
+    ) -> Self {
+        Self {
+            task,
+            migration,
+            nacos,
+            mode,
+            began: task.now(),
+            namespaces: Mutex::default(),
+            seen: Mutex::default(),
+            intact: Mutex::default(),
+            gray_names: Mutex::default(),
+            admin_hash: Mutex::default(),
+        }
     }
 
+    /// The current time in milliseconds since 1970.
     fn wall(&self) -> Millis {
         self.task.runtime().clock().now().wall
     }
 
+    /// Whether `switch-config` has made Roster the owner of the configs, so that they are copied to Nacos.
     pub(super) fn is_switched(&self) -> bool {
         self.task.latest(|origin| origin.configs_switched) == Some(true)
     }
 
-    /// Asks these clients of Nacos 3 for their namespaces.
+    /// Asks Nacos 3 in which namespaces the clients with these ids have instances, and adds those to `namespaces`.
     pub(super) async fn scan_clients(&self, clients: Vec<String>) -> Result<(), BridgeError> {
         let scan = |client: String| async move {
             let found = self.nacos.server.namespaces_of(&client).await?;
@@ -96,9 +153,28 @@ impl<'a> MigrationSession<'a> {
         stream::iter(clients).map(scan).buffer_unordered(PARALLEL).try_collect().await
     }
 
-    /// All that the lists of Nacos have.
+    /// The services and configs that Roster has, has copied, or has subscribers for. They are read from Nacos one by
+    /// one, because its lists may lack them.
+    pub(super) fn own_items(&self) -> Vec<SourceItem> {
+        let task = self.task;
+        let services = task.views().services(None).filter(|service| !service.key.name.trim().is_empty());
+        let mut all: Vec<_> = services.map(|service| SourceItem::Service(service.key.clone())).collect();
+        if let Ok(configs) = task.runtime().reader().committed_configs() {
+            all.extend(configs.keys().cloned().map(SourceItem::Config));
+        }
+        if let Ok(state) = task.group.state() {
+            let copied = state.copied_keys(Some(CommittedKey::Config(ConfigKey::default(), "".into())));
+            all.extend(copied.map_while(|key| {
+                if let CommittedKey::Config(key, _) = key { Some(SourceItem::Config(key.clone())) } else { None }
+            }));
+        }
+        all
+    }
+
+    /// Lists all items of Nacos in all known namespaces. Records the names that Roster cannot accept as differences.
     pub(super) async fn list(&self) -> Result<SourceListing, BridgeError> {
-        let (server, mut faults) = (&self.nacos.server, Vec::new());
+        let server = &self.nacos.server;
+        let mut faults = Vec::new();
         let mut namespaces = self.namespaces.lock().clone();
         namespaces.extend(server.created_namespaces().await?.into_iter().map(|one| one.id));
         namespaces.extend(server.used_namespaces().await?.into_iter().chain([DEFAULT_NAMESPACE.into()]));
@@ -112,8 +188,11 @@ impl<'a> MigrationSession<'a> {
             Err(BridgeError::Denied(_) | BridgeError::Refused { code: 400, .. }) => BTreeMap::new(),
             all => all?,
         };
-        let (has_all, mut listing) = (!configs.is_empty(), SourceListing::from([(SourceItem::Namespaces, None)]));
-        listing.extend((!self.migration.skip_users).then_some((SourceItem::Accounts, None)));
+        let has_all = !configs.is_empty();
+        let mut listing = SourceListing::from([(SourceItem::Namespaces, None)]);
+        if !self.migration.skip_users {
+            listing.insert(SourceItem::Accounts, None);
+        }
         for namespace in namespaces {
             if let Err(error) = check_param(ParamName::Namespace, &namespace) {
                 faults.push(format!("the namespace {namespace:.128} cannot move: {error}"));
@@ -130,11 +209,14 @@ impl<'a> MigrationSession<'a> {
         listing.extend(
             configs.into_iter().map(|(key, md5)| (SourceItem::Config(key), Some(ItemSummary { md5, counts: (0, 0) }))),
         );
-        self.task.note("names", faults);
+        self.task.record("names", not_copied(faults));
         Ok(listing)
     }
 
-    /// Reads an item, and makes both sides equal. `changed`: when Nacos announced a change of it. A service sets `digest`.
+    /// Reads an item from Nacos and, in the mode `Follow`, makes both sides equal. Returns the remaining differences.
+    ///
+    /// `counts` come from the list of services, and `changed` is when a change of the item was announced. For a
+    /// service, `digest` is set to the hash of the instances that were read.
     pub(super) async fn synchronize(
         &self,
         item: &SourceItem,
@@ -153,17 +235,17 @@ impl<'a> MigrationSession<'a> {
                 .await
             }
             SourceItem::Accounts => self.accounts().await,
-            SourceItem::Config(key) => self.config(key).await,
+            SourceItem::Config(key) => self.config(key, changed.is_some()).await,
             SourceItem::Service(key) => {
                 let mut service = self.nacos.server.service(key, counts).await?;
                 *digest = Some(service.digest);
-                service.faults.extend(self.stray_marks(key, &service.ephemeral));
+                let notes = [self.stray_marks(key, &service.ephemeral), self.disabled(&service.ephemeral)].concat();
                 let update = ImportedService {
                     key: key.clone(),
                     instances: std::mem::take(&mut service.ephemeral),
                     removed: None,
                 };
-                if self.is_dry {
+                if self.mode != SessionMode::Follow {
                     self.task.importer.lock().update(self.began, update);
                 } else {
                     if !self.task.importer.lock().dropped_by(&update).is_empty() {
@@ -171,16 +253,31 @@ impl<'a> MigrationSession<'a> {
                     }
                     self.task.import(update).await;
                 }
-                changed
+                if let Some(since) = changed {
+                    self.task.status.lock().delay = Some(self.task.now().since(since));
+                }
+                Ok(self
+                    .copy_persistent_data(key, service)
+                    .await?
                     .into_iter()
-                    .for_each(|since| self.task.status.lock().delay = Some(self.task.now().since(since)));
-                self.persistent_part(key, service).await
+                    .chain(notes.into_iter().map(Difference::note))
+                    .collect())
             }
         }
     }
 
-    /// Names the instances that have the mark of this cluster, but are not from here. The console of Nacos stores all metadata of an
-    /// instance that somebody edits, and the next owner of its address inherits them.
+    /// Returns a warning for each disabled instance in `listed`, except those exported by this cluster. If an operator
+    /// disabled it, which Nacos does not tell, it gets traffic again when its application moves to Roster.
+    fn disabled(&self, listed: &[Instance]) -> Vec<String> {
+        let theirs = listed
+            .iter()
+            .filter(|one| !one.enabled && one.metadata.get(Origin::LABEL) != Some(&*self.task.origin.mark));
+        let warning = "is disabled in Nacos; if an operator did that, it gets traffic as soon as its application moves";
+        theirs.map(|one| format!("the instance {} {warning}", address(one).host_port())).collect()
+    }
+
+    /// Names the instances that have the mark of this cluster, but are not from here. The console of Nacos stores all
+    /// metadata of an instance that somebody edits, and the next owner of its address inherits them.
     fn stray_marks(&self, key: &ServiceKey, listed: &[Instance]) -> Vec<String> {
         let mark = &*self.task.origin.mark;
         let marked = listed.iter().filter(|one| one.metadata.get(Origin::LABEL) == Some(mark));
@@ -194,8 +291,11 @@ impl<'a> MigrationSession<'a> {
         marked.iter().map(|at| format!("the instance {} {advice}", at.host_port())).collect()
     }
 
-    async fn persistent_part(&self, key: &ServiceKey, theirs: SourceService) -> Differences {
-        let SourceService { settings, clusters, persistent, mut faults, .. } = theirs;
+    /// Copies the settings, clusters and persistent instances of a service from Nacos. Returns what could not be
+    /// copied, and the persistent instances that only Roster has.
+    async fn copy_persistent_data(&self, key: &ServiceKey, theirs: SourceService) -> Differences {
+        let SourceService { settings, clusters, persistent, faults, .. } = theirs;
+        let mut faults = not_copied(faults);
         let own = self.task.views().find(key).map(|service| service.view()).filter(|view| view.listed);
         let settings = settings.map(|(ephemeral, metadata)| {
             let ephemeral = own.as_ref().filter(|view| view.instances > 0).map_or(ephemeral, |view| view.ephemeral);
@@ -215,20 +315,46 @@ impl<'a> MigrationSession<'a> {
             .map(|one| CommittedValue::Instance { service: key.clone(), instance: Box::new(one) });
         faults.extend(self.copy_all(CommittedKey::Instance(key.clone(), "".into(), 0), instances.collect()).await?);
         if let Some(view) = own.filter(|view| !view.ephemeral) {
-            let (state, seen) = (self.task.group.state()?, self.seen.lock());
+            let state = self.task.group.state()?;
+            let seen = self.seen.lock();
             let all = view.visible().map(|(_, one)| CommittedKey::Instance(key.clone(), one.ip.clone(), one.port));
             let only_here =
                 all.filter(|key| !seen.contains(key) && state.copied(key).is_none() && state.get(key).is_some());
-            faults
-                .extend(only_here.map(|key| format!("{} is only in Roster; register it in Nacos too", describe(&key))));
+            faults.extend(only_here.map(|key| {
+                BlockerKind::RosterData
+                    .because(format!("{} is only in Roster; register it in Nacos too", describe(&key)))
+            }));
         }
         Ok(faults)
     }
 
+    /// Whether `user` is the preset admin of Nacos with its publicly known password, and so must not be copied. The
+    /// result is cached, because bcrypt is slow.
+    async fn has_factory_password(&self, user: &User) -> bool {
+        if user.name != FIRST_ADMIN {
+            return false;
+        }
+        if self.admin_hash.lock().0 != user.password {
+            let is_factory = is_factory_password(user.password.clone()).await;
+            *self.admin_hash.lock() = (user.password.clone(), is_factory);
+        }
+        self.admin_hash.lock().1
+    }
+
+    /// Copies users, roles and permissions, and returns what was left out. Roles are copied only for copied users, and
+    /// permissions only for their roles.
     async fn accounts(&self) -> Differences {
-        let (mut values, mut differences) = (Vec::new(), Vec::new());
+        let mut values = Vec::new();
+        let mut differences = Vec::new();
         for one in self.nacos.server.accounts().await? {
-            one.map_or_else(|fault| differences.push(fault), |value| values.push(value));
+            match one {
+                Ok(CommittedValue::User(user)) if self.has_factory_password(&user).await => {
+                    let advice = "is not copied, because it has the factory password; set ROSTER_ADMIN_PASSWORD, or change it in Nacos";
+                    differences.push(Difference::note(format!("user {} {advice}", user.name)));
+                }
+                Ok(value) => values.push(value),
+                Err(fault) => differences.push(BlockerKind::Accounts.because(fault)),
+            }
         }
         let users: Vec<_> = values.extract_if(.., |value| matches!(value, CommittedValue::User(_))).collect();
         differences.extend(self.copy_all(CommittedKey::User("".into()), users).await?);
@@ -236,7 +362,7 @@ impl<'a> MigrationSession<'a> {
         let state = self.task.group.state()?;
         values.retain(|value| match value {
             CommittedValue::RoleMember(member) => {
-                self.is_dry || state.copied(&CommittedKey::User(member.user.clone())).is_some()
+                self.mode == SessionMode::Preview || state.copied(&CommittedKey::User(member.user.clone())).is_some()
             }
             _ => true,
         });
@@ -248,49 +374,99 @@ impl<'a> MigrationSession<'a> {
         let names: BTreeSet<_> = names.collect();
         let unused = permissions
             .extract_if(.., |one| matches!(one, CommittedValue::Permission(one) if !names.contains(&one.role)));
-        differences.extend(
-            unused.map(|one| format!("{} is not copied, because no copied user has that role", describe(&one.key()))),
-        );
+        differences.extend(unused.map(|one| {
+            Difference::note(format!("{} is not copied, because no copied user has that role", describe(&one.key())))
+        }));
         differences.extend(self.copy_all(CommittedKey::RoleMember(Default::default()), roles).await?);
         differences.extend(self.copy_all(CommittedKey::Permission(Default::default()), permissions).await?);
         Ok(differences)
     }
 
-    async fn config(&self, key: &ConfigKey) -> Differences {
-        if self.is_switched() && (self.is_dry || self.migration.read_only) {
-            return Ok(Vec::new());
-        }
+    /// Synchronizes a config and its beta: from Nacos before `switch-config`, and to Nacos after it. Returns the
+    /// remaining differences. If a change `was_announced`, the names of the gray releases are read again.
+    async fn config(&self, key: &ConfigKey, was_announced: bool) -> Differences {
         let mut normal = self.nacos.config(key, self.wall()).await?;
-        let (exists, mut differences) = (normal.is_some(), Vec::new());
+        let exists = normal.is_some();
+        let mut differences = Vec::new();
+        let mut has_read_beta = true;
         for gray in ["", Audience::BETA] {
-            let (name, state) = (CommittedKey::Config(key.clone(), gray.into()), self.task.group.state()?);
+            let name = CommittedKey::Config(key.clone(), gray.into());
+            let state = self.task.group.state()?;
             let is_exported = self.is_switched() && (state.copied(&name).is_some() || state.get(&name).is_some());
             let theirs = match gray {
                 "" => normal.take(),
-                _ if exists || is_exported => self.nacos.beta(key, self.wall()).await?,
+                _ if exists || is_exported => match self.nacos.beta(key, self.wall()).await {
+                    Err(BridgeError::Refused { message, .. }) if message.contains(NO_BETAS) => {
+                        let why = "Nacos fails the query for betas, as a cluster with embedded storage does, so they are not copied";
+                        self.task.record("betas", vec![BlockerKind::UncheckedGrayReleases.because(why)]);
+
+                        has_read_beta = false;
+                        continue;
+                    }
+                    beta => beta?,
+                },
                 // Nacos keeps the beta of a deleted config, but serves it to nobody.
                 _ => None,
             };
             if self.is_switched() {
                 differences.extend(self.export_config(key, gray, theirs).await?);
             } else if theirs.is_none() && state.copied(&name).is_none() && state.get(&name).is_some() {
-                differences
-                    .push(format!("{} is only in Roster; it is copied to Nacos after switch-config", describe(&name)));
+                let why = format!("{} is only in Roster; it is copied to Nacos after switch-config", describe(&name));
+                differences.push(BlockerKind::RosterConfigs.because(why));
             } else if differences.is_empty() {
                 differences
                     .extend(self.copy(name, theirs.map(|config| CommittedValue::Config(Box::new(config)))).await?);
             }
         }
+        if was_announced || !exists {
+            self.gray_names.lock().remove(key);
+        }
+        if exists {
+            let uncopied = self.uncopied_gray_releases(key, has_read_beta).await;
+            differences
+                .extend(uncopied.unwrap_or_else(|error| vec![BlockerKind::UncheckedGrayReleases.because(error)]));
+        }
         Ok(differences)
     }
 
-    /// Writes a config to Nacos if it was changed in Roster, or if Nacos has lost it.
-    async fn export_config(
-        &self,
-        config: &ConfigKey,
-        gray: &str,
-        theirs: Option<Config>,
-    ) -> Result<Option<String>, BridgeError> {
+    /// Returns a difference for each gray release of a config that only one side has, or whose content for a tag
+    /// differs. Skips the beta if `has_read_beta`, because the bridge then copies it. Caches the names read from Nacos.
+    async fn uncopied_gray_releases(&self, key: &ConfigKey, has_read_beta: bool) -> Differences {
+        let known = self.gray_names.lock().get(key).cloned();
+        let theirs = match known {
+            Some(names) => names,
+            None => self.nacos.server.gray_names(key).await?,
+        };
+        self.gray_names.lock().insert(key.clone(), theirs.clone());
+        let configs = self.task.runtime().reader().committed_configs().map_err(GroupError::from)?;
+        let mut differences = Vec::new();
+        for name in theirs.iter().filter(|name| !has_read_beta || *name != Audience::BETA) {
+            let is_repeated = match configs.get(key, name) {
+                Some(Config { audience: Audience::Tag(tag), md5, .. }) => {
+                    self.nacos.tag_md5(key, tag).await?.as_deref() == Some(md5)
+                }
+                own => own.is_some(),
+            };
+            if !is_repeated {
+                let advice = "stop it in Nacos, or repeat its content with `roster config set` and --tag or --beta-ips";
+                differences.push(
+                    BlockerKind::GrayReleases.because(format_args!("its gray release {name} cannot move; {advice}")),
+                );
+            }
+        }
+        for name in configs.gray_releases(key).map(|gray| gray.audience.gray_name()) {
+            if !theirs.contains(&name) && (!has_read_beta || name != Audience::BETA) {
+                differences
+                    .push(BlockerKind::RosterData.because(format_args!("its gray release {name} is only in Roster")));
+            }
+        }
+        Ok(differences)
+    }
+
+    /// After `switch-config`: writes a config (or its beta, named by `gray`) to Nacos if it was changed in Roster, or
+    /// if Nacos has lost it. `theirs` is the version in Nacos. A change made only in Nacos is reported, not
+    /// overwritten.
+    async fn export_config(&self, config: &ConfigKey, gray: &str, theirs: Option<Config>) -> Differences {
         let key = CommittedKey::Config(config.clone(), gray.into());
         let theirs = theirs.and_then(|config| digest(&CommittedValue::Config(Box::new(config))));
         if self.task.group.state()?.get(&key).as_ref().and_then(digest) != theirs {
@@ -298,16 +474,26 @@ impl<'a> MigrationSession<'a> {
             self.task.group.catch_up().await?;
         }
         let state = self.task.group.state()?;
-        let (ours, base) = (state.get(&key), state.copied(&key));
+        let ours = state.get(&key);
+        let base = state.copied(&key);
         let own = ours.as_ref().and_then(digest);
         if own != theirs {
-            if !self.is_switched() || self.migration.read_only || self.is_dry {
-                return Ok(None);
-            } else if own == base && theirs.is_some() {
-                return Ok(Some(format!(
-                    "{} was changed in Nacos after switch-config; make the change in Roster",
-                    describe(&key)
-                )));
+            let is_changed_there = theirs != base && theirs.is_some();
+            let may_write = self.is_switched() && !self.migration.read_only && self.mode == SessionMode::Follow;
+            if !may_write || (is_changed_there && own == base) {
+                let it = describe(&key);
+                let mut differences = Vec::new();
+                if is_changed_there {
+                    let advice = "`switch-config --back` brings it along, or make the change in Roster";
+                    differences.push(
+                        BlockerKind::Configs
+                            .because(format_args!("{it} was changed in Nacos after switch-config; {advice}")),
+                    );
+                }
+                if own != base || theirs.is_none() {
+                    differences.push(BlockerKind::RosterConfigs.because(format_args!("{it} is not copied to Nacos")));
+                }
+                return Ok(differences);
             }
             self.nacos.server.require_writable()?;
             match ours {
@@ -316,15 +502,16 @@ impl<'a> MigrationSession<'a> {
             }
             self.task.exports.increment(1);
         }
-        if own != base {
+        if own != base && self.mode == SessionMode::Follow {
             self.task
                 .propose(OriginOperation::Copy(Box::new(ValueCopy { key, expected: None, change: None, digest: own })))
                 .await?;
         }
-        Ok(None)
+        Ok(Vec::new())
     }
 
-    /// Copies all values of one kind and service, and removes the copies that are not among them. No key is before `first`.
+    /// Copies `values`, which are all that Nacos has of one kind and service, and removes earlier copies that are not
+    /// among them. `first` is the lowest possible key of that kind and service.
     async fn copy_all(&self, first: CommittedKey, values: Vec<CommittedValue>) -> Differences {
         let state = self.task.group.state()?;
         let is_alike =
@@ -344,16 +531,32 @@ impl<'a> MigrationSession<'a> {
         Ok(differences)
     }
 
-    /// Makes a value in Roster equal to that of Nacos. Returns why not.
-    async fn copy(&self, key: CommittedKey, theirs: Option<CommittedValue>) -> Result<Option<String>, BridgeError> {
-        let difference = |why: &dyn std::fmt::Display| Ok(Some(format!("{} {why}", describe(&key))));
+    /// Makes one persistent value in Roster equal to `theirs`, which is None if Nacos lacks the value. Writes only in
+    /// the mode `Follow`. Returns a difference if the value cannot be copied, for example because it was changed in
+    /// Roster.
+    async fn copy(&self, key: CommittedKey, theirs: Option<CommittedValue>) -> Result<Option<Difference>, BridgeError> {
+        let kind = match key {
+            CommittedKey::Config(..) => BlockerKind::Configs,
+            CommittedKey::User(_) | CommittedKey::RoleMember(_) | CommittedKey::Permission(_) => BlockerKind::Accounts,
+            _ => BlockerKind::NotCopied,
+        };
+        let difference = |why: &dyn std::fmt::Display| Ok(Some(kind.because(format_args!("{} {why}", describe(&key)))));
         let state = self.task.group.state()?;
-        if theirs.as_ref().and_then(digest).is_some() {
+        let their_digest = theirs.as_ref().and_then(digest);
+        if their_digest.is_some() {
             self.seen.lock().insert(key.clone());
         }
         let copy = match plan_copy(&state, &key, theirs, self.migration.overwrite, copied_at(self.wall())) {
             Ok(Some(copy)) => copy,
             Ok(None) => return Ok(None),
+            Err(admin @ CopyConflict::Admin) => {
+                return Ok(Some(Difference::note(format!("{} {admin}", describe(&key)))));
+            }
+            Err(_) if kind == BlockerKind::Configs && their_digest == state.copied(&key) => {
+                let why =
+                    format!("{} was changed in Roster; that is copied to Nacos after switch-config", describe(&key));
+                return Ok(Some(BlockerKind::RosterConfigs.because(why)));
+            }
             Err(conflict) => return difference(&conflict),
         };
         let is_removal = copy.digest.is_none();
@@ -369,7 +572,9 @@ impl<'a> MigrationSession<'a> {
             checked.map(|change| self.task.runtime().handle(Input::Validate(Box::new(change))))
         {
             return difference(&format_args!("cannot move: {why}"));
-        } else if self.is_dry {
+        } else if self.mode == SessionMode::Compare && copy.change.is_some() {
+            return difference(&"is not copied yet");
+        } else if self.mode != SessionMode::Follow {
             return Ok(None);
         }
         if let CommittedKey::Config(config, gray) = &key
@@ -394,23 +599,30 @@ impl<'a> MigrationSession<'a> {
         Ok(None)
     }
 
-    /// Whether somebody has deleted a value that Nacos lacks. If that was not seen, Nacos must still have 90% of the copied values
-    /// of this kind. Otherwise it may have lost its database. A new one is not empty: it has an admin, and clients publish again.
+    /// Whether a value that Nacos lacks was deleted on purpose, rather than lost with the database of Nacos.
+    ///
+    /// True if this session has seen the value before. Otherwise the hold time must be over, and Nacos must still have
+    /// [`INTACT_PERCENT`] of the copied values of this kind. A test for an empty database would not do: a new database
+    /// has an admin, and clients publish again.
     fn is_deleted(&self, state: &State, key: &CommittedKey) -> bool {
-        let (now, seen, mut intact) = (self.task.now(), self.seen.lock(), self.intact.lock());
+        let now = self.task.now();
+        let seen = self.seen.lock();
+        let mut intact = self.intact.lock();
         if seen.contains(key) || now < self.began + self.migration.hold {
             return seen.contains(key);
         }
         let is_alike = |other: &CommittedKey| discriminant(other) == discriminant(key);
-        intact.retain(|(_, at, _)| now.since(*at) < 1_000);
+        intact.retain(|(_, at, _)| now.since(*at) < INTACT_CACHE_MILLIS);
         if let Some((.., answer)) = intact.iter().find(|(other, ..)| is_alike(other)) {
             return *answer;
         }
-        let votes = state
-            .copied_keys(None)
-            .filter(|other| is_alike(other))
-            .map(|other| if seen.contains(other) { 1 } else { -9 });
-        let answer = votes.sum::<i64>() >= 0;
+        let mut copied = 0;
+        let mut still_in_nacos = 0;
+        for other in state.copied_keys(None).filter(|other| is_alike(other)) {
+            copied += 1;
+            still_in_nacos += usize::from(seen.contains(other));
+        }
+        let answer = still_in_nacos * 100 >= copied * INTACT_PERCENT;
         intact.push((key.clone(), now, answer));
         answer
     }

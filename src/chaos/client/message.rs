@@ -1,5 +1,5 @@
-//! The JSON messages of the load generator: requests that every Nacos server understands, and the parts of responses that the
-//! workloads check.
+//! The JSON messages of the load generator: requests that every Nacos server understands, and the parts of responses
+//! that the workloads check.
 
 use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
@@ -37,8 +37,8 @@ pub struct InstanceMetadata {
 }
 
 impl ClientInstance {
-    /// Creates the instance of a publisher. Numbers below 16 million give different addresses. They are loopback addresses,
-    /// because servers connect to persistent instances to check them.
+    /// Creates the instance of a publisher. Numbers below 16 million give different addresses. They are loopback
+    /// addresses, because servers connect to persistent instances to check them.
     pub fn new(number: usize, port: u16, version: u64) -> Self {
         let [_, b, c, d] = u32::try_from(number).unwrap_or(u32::MAX).to_be_bytes();
         Self {
@@ -120,7 +120,7 @@ impl ClientAction<'_> {
         }
     }
 
-    /// `service` is the name without the group.
+    /// Encodes the JSON body of the request. `service` is the name without the group.
     pub(crate) fn body(self, service: &str) -> serde_json::Result<Vec<u8>> {
         let fields = match self {
             ClientAction::Register(instance) => ClientRequestFields::One { r#type: "registerInstance", instance },

@@ -1,9 +1,10 @@
 //! A Nacos client for gRPC, with one HTTP/2 connection for its calls and its push stream.
 //!
-//! A call fails when its timeout is over, or when the response has another type than expected or a `resultCode` other than 200.
-//! The client acknowledges every push and sends the same health checks as the SDKs. It never reconnects, because a new
-//! connection is another client for the server. It never retries, because that would hide errors.
+//! A call fails when its timeout is over, or when the response has another type than expected or a `resultCode` other
+//! than 200. The client acknowledges every push and sends the same health checks as the SDKs. It never reconnects,
+//! because a new connection is another client for the server. It never retries, because that would hide errors.
 
+mod flood;
 pub mod message;
 mod stream;
 mod tally;
@@ -24,12 +25,15 @@ use tonic::transport::Endpoint;
 
 use self::message::{ClientAction, ServerResponse};
 pub use self::{
+    flood::flood,
     message::{ClientInstance, ListedInstance, ListedService},
     stream::{PushCallback, ReceivedPush, ignore_pushes},
     tally::{CallCounters, CallError},
 };
 
 pub(crate) const AGENT: &str = concat!("Roster-Bench:v", env!("CARGO_PKG_VERSION"));
+/// The name of clients that behave like this SDK.
+pub const JAVA_AGENT: &str = "Nacos-Java-Client:v2.5.1";
 const HEALTH_CHECK_PERIOD: Duration = Duration::from_secs(5);
 const REGISTRATION_POLL: Duration = Duration::from_millis(10);
 const COMMON_BODY: &[u8] = br#"{"headers":{},"module":"internal"}"#;
@@ -54,6 +58,7 @@ pub struct NacosClient {
     is_reset: Arc<AtomicBool>,
 }
 
+/// The request side of a connection, shared between the client and its task for health checks.
 struct UnaryCalls {
     channel: NacosChannel,
     token: Option<String>,
@@ -74,7 +79,7 @@ impl NacosClient {
     }
 
     /// Like [`Self::connect`], with the name of an SDK. That decides which leases the client gets.
-    pub(crate) async fn connect_as(
+    pub async fn connect_as(
         agent: &str,
         address: &ServerEndpoint,
         tally: Arc<CallCounters>,
@@ -116,10 +121,15 @@ impl NacosClient {
         Ok(Self { calls, stream, health_checks, is_reset })
     }
 
-    /// Whether the push stream is open, and the client was not asked to move. If the network is cut, this stays true until
-    /// a call fails.
-    pub(crate) fn is_connected(&self) -> bool {
+    /// Whether the push stream is open, and the client was not asked to move. If the network is cut, this stays true
+    /// until a call fails.
+    pub fn is_connected(&self) -> bool {
         self.stream.is_open() && !self.is_reset.load(Relaxed)
+    }
+
+    /// Asks whether the server still knows this connection.
+    pub async fn health_check(&self) -> Result<(), CallError> {
+        self.calls.health_check().await.map(drop)
     }
 
     /// Registers an ephemeral instance, which replaces this client's earlier instances of the service.
@@ -161,6 +171,7 @@ impl NacosClient {
         view(reply, service)
     }
 
+    /// Encodes and sends a request about a service, and returns the checked response.
     async fn send(&self, service: &str, action: ClientAction<'_>) -> Result<ServerResponse, CallError> {
         let (kind, reply_kind) = action.types();
         let body =
@@ -176,6 +187,7 @@ impl Drop for NacosClient {
 }
 
 impl UnaryCalls {
+    /// Sends a request of the type `kind`, and counts the response. Fails unless that is a successful `reply_kind`.
     async fn call(
         &self,
         kind: &'static str,
@@ -193,6 +205,7 @@ impl UnaryCalls {
         self.call("HealthCheckRequest", "HealthCheckResponse", COMMON_BODY).await
     }
 
+    /// Sends a health check whenever the connection has been idle for a period, as the SDKs do. Never completes.
     async fn keep_alive(self: Arc<Self>) {
         let mut ticks = time::interval_at(time::Instant::now() + HEALTH_CHECK_PERIOD, HEALTH_CHECK_PERIOD);
         ticks.set_missed_tick_behavior(time::MissedTickBehavior::Delay);
@@ -226,6 +239,7 @@ fn check(kind: &str, reply_kind: &str, found: &str, body: &[u8]) -> Result<Serve
     Ok(reply)
 }
 
+/// Takes the list of instances out of a response. A missing list, or the list of another service, is a wrong answer.
 fn view(reply: ServerResponse, service: &str) -> Result<ListedService, CallError> {
     match reply.service_info {
         Some(view) if view.name == service => Ok(view),

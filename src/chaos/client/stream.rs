@@ -1,7 +1,7 @@
 //! Hands the pushes of a client to the workload.
 //!
-//! A push is acknowledged before the workload gets it, so a slow workload never looks like a slow client. A stream that ends
-//! while its client still exists counts as an error.
+//! A push is acknowledged before the workload gets it, so a slow workload never looks like a slow client. A stream that
+//! ends while its client still exists counts as an error.
 
 use std::{sync::Arc, time::Instant};
 
@@ -17,7 +17,8 @@ pub type PushCallback = Arc<dyn Fn(ReceivedPush) + Send + Sync>;
 pub struct ReceivedPush {
     /// When the client read the push from its stream.
     pub arrived: Instant,
-    pub(crate) body: Bytes,
+    /// Its JSON.
+    pub body: Bytes,
 }
 
 impl ReceivedPush {

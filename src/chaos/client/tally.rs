@@ -54,6 +54,7 @@ pub struct TrafficCounts {
 }
 
 impl TrafficCounts {
+    /// The traffic between the `earlier` reading and this one.
     pub fn since(self, earlier: Self) -> Self {
         Self {
             replies: self.replies - earlier.replies,
@@ -101,6 +102,7 @@ impl CallCounters {
         self.reply_bytes.fetch_add(bytes as u64, Relaxed);
     }
 
+    /// Counts a push of this length.
     pub(crate) fn push(&self, bytes: usize) {
         self.pushes.fetch_add(1, Relaxed);
         self.push_bytes.fetch_add(bytes as u64, Relaxed);
@@ -131,6 +133,7 @@ impl CallCounters {
         self.notes.lock().clone()
     }
 
+    /// Keeps the text of a failure for the report, unless it is known or [`NOTES_KEPT`] is reached.
     fn note(&self, text: &str) {
         let mut notes = self.notes.lock();
         if notes.len() < NOTES_KEPT && !notes.iter().any(|known| known == text) {

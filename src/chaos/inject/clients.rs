@@ -17,34 +17,36 @@ use tokio_util::sync::CancellationToken;
 use tonic::transport::Endpoint;
 
 use super::{Injection, Injector, name};
-use crate::client::{ClientInstance, NacosClient, ServerEndpoint, ignore_pushes};
+use crate::client::{ClientInstance, NacosClient, ServerEndpoint, flood, ignore_pushes};
 
 /// The time in which all clients register again, and nodes connect to each other again.
 const RECONNECTED: Duration = Duration::from_secs(5);
+const FLOOD: Duration = Duration::from_secs(8);
 const STORM: usize = 300;
 /// How long the clients of a storm stay connected.
 const STAY: Duration = Duration::from_secs(2);
 const SLOW: Duration = Duration::from_secs(8);
-const PATIENCE: Duration = Duration::from_secs(3);
+const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 /// How often to look for a ready node, and the pause between attempts.
 const TRIES: usize = 40;
-const AGAIN: Duration = Duration::from_millis(250);
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// Number of random bytes in an invalid message.
 const NONSENSE: usize = 64 * 1024;
 
 impl Injector {
-    /// A ready node, or any node if none is ready.
+    /// Draws random nodes until one is ready, with pauses in between. After [`TRIES`] attempts it returns any node.
     pub(super) async fn any_ready(&mut self) -> usize {
         for _ in 0..TRIES {
             let node = self.any();
             if self.nodes.is_ready(node).await {
                 return node;
             }
-            sleep(AGAIN).await;
+            sleep(RETRY_PAUSE).await;
         }
         self.any()
     }
 
+    /// Ends all client connections through the load balancer, and waits until the clients can have registered again.
     pub(super) async fn reset_proxy(&self) -> Injection {
         sleep(RECONNECTED).await;
         let count = self.load_balancer.reset();
@@ -55,6 +57,7 @@ impl Injector {
         }
     }
 
+    /// Has every node ask all its clients to reconnect, and waits until they can have registered again.
     pub(super) async fn move_clients(&self) -> Injection {
         let mut asked = 0;
         for node in &self.nodes.all {
@@ -72,6 +75,16 @@ impl Injector {
         }
     }
 
+    /// Overloads a node with concurrent registrations for a while.
+    pub(super) async fn flood(&self, node: usize) -> Result<Injection> {
+        let answered = flood(&self.servers[node], FLOOD).await?;
+        Ok(Injection {
+            target: name(node),
+            evidence: (answered > 0).then(|| format!("{answered} requests were answered in {FLOOD:?}")),
+        })
+    }
+
+    /// Connects many clients to a node at once. Each registers an instance, and soon all disconnect together.
     pub(super) async fn storm(&mut self, node: usize) -> Result<Injection> {
         let mut coming = JoinSet::new();
         for number in 0..STORM {
@@ -108,34 +121,37 @@ impl Injector {
         Ok(Injection { target: name(node), evidence })
     }
 
+    /// Sends random bytes to all three ports of a node, then oversized HTTP requests, and then invalid gRPC messages.
     pub(super) async fn hostile(&mut self, node: usize) -> Result<Injection> {
         let main = &self.nodes.all[node].main;
         let (host, port) = main.rsplit_once(':').context("host:port")?;
         let port: u16 = port.parse()?;
-        let mut said = 0;
+        let mut sent = 0;
         for above in [0, GRPC_OFFSET, PEER_OFFSET] {
-            let bytes: Vec<u8> = (0..NONSENSE).map(|_| self.chance.below(256) as u8).collect();
-            said += usize::from(say(&format!("{host}:{}", port + above), &bytes).await.is_ok());
+            let bytes: Vec<u8> = (0..NONSENSE).map(|_| self.rng.below(256) as u8).collect();
+            sent += usize::from(send_raw(&format!("{host}:{}", port + above), &bytes).await.is_ok());
         }
         let head =
             format!("GET /nacos/v1/ns/instance/list?serviceName={} HTTP/1.1\r\nhost: x\r\n\r\n", "x".repeat(9_000));
-        said += usize::from(say(main, head.as_bytes()).await.is_ok());
-        said += usize::from(
-            say(main, b"POST /nacos/v1/ns/instance HTTP/1.1\r\ncontent-length: 99999999\r\n\r\n").await.is_ok(),
+        sent += usize::from(send_raw(main, head.as_bytes()).await.is_ok());
+        sent += usize::from(
+            send_raw(main, b"POST /nacos/v1/ns/instance HTTP/1.1\r\ncontent-length: 99999999\r\n\r\n").await.is_ok(),
         );
-        let refused = self.nonsense(node).await;
-        let evidence = format!("{said} connections sent invalid bytes, {refused} invalid messages were refused");
-        Ok(Injection { target: name(node), evidence: (said + refused > 0).then_some(evidence) })
+        let refused = self.send_invalid_messages(node).await;
+        let evidence = format!("{sent} connections sent invalid bytes, {refused} invalid messages were refused");
+        Ok(Injection { target: name(node), evidence: (sent + refused > 0).then_some(evidence) })
     }
 
-    /// Sends invalid messages. Returns how many were refused.
-    async fn nonsense(&mut self, node: usize) -> usize {
+    /// Sends Nacos gRPC requests with random bodies to a node. Returns how many got a response, each of which is taken
+    /// as a refusal.
+    async fn send_invalid_messages(&mut self, node: usize) -> usize {
         let Ok(endpoint) = Endpoint::from_shared(self.servers[node].uri.clone()) else { return 0 };
-        let mut client = RequestClient::new(endpoint.connect_timeout(PATIENCE).timeout(PATIENCE).connect_lazy());
+        let mut client =
+            RequestClient::new(endpoint.connect_timeout(CALL_TIMEOUT).timeout(CALL_TIMEOUT).connect_lazy());
         let mut answered = 0;
         for kind in ["InstanceRequest", "NoSuchRequest", "", "SubscribeServiceRequest", "PersistentInstanceRequest"] {
             for length in [0, 7, 5_000] {
-                let bytes: Vec<u8> = (0..length).map(|_| self.chance.below(256) as u8).collect();
+                let bytes: Vec<u8> = (0..length).map(|_| self.rng.below(256) as u8).collect();
                 answered += usize::from(client.request(payload(kind, bytes)).await.is_ok());
             }
         }
@@ -143,17 +159,19 @@ impl Injector {
     }
 }
 
-/// Sends some bytes and reads the answer for a moment.
-async fn say(address: &str, bytes: &[u8]) -> io::Result<()> {
+/// Sends bytes over a new TCP connection, and waits briefly for an answer, which is discarded. Fails only if it cannot
+/// connect.
+async fn send_raw(address: &str, bytes: &[u8]) -> io::Result<()> {
     let mut socket = TcpStream::connect(address).await?;
     // The server may close the connection before everything is written. That is fine.
-    let _ = timeout(PATIENCE, socket.write_all(bytes)).await;
+    let _ = timeout(CALL_TIMEOUT, socket.write_all(bytes)).await;
     let mut heard = [0; 1_024];
     let _ = timeout(Duration::from_millis(300), socket.read(&mut heard)).await;
     Ok(())
 }
 
-/// Relays one connection to a node until the client closes it. Once `frozen` is cancelled, nothing is read from the node.
+/// Starts a TCP relay for one connection to a node, and returns the endpoint for the client. Once `frozen` is
+/// cancelled, the relay stops reading from the node, which then sees a stalled client.
 async fn relay(node: &ServerEndpoint, frozen: CancellationToken) -> io::Result<ServerEndpoint> {
     let (mut from_node, mut to_node) = TcpStream::connect(node.uri.trim_start_matches("http://")).await?.into_split();
     let listener = TcpListener::bind("127.0.0.1:0").await?;
@@ -171,5 +189,5 @@ async fn relay(node: &ServerEndpoint, frozen: CancellationToken) -> io::Result<S
             () = responses => {}
         }
     });
-    Ok(ServerEndpoint { uri, timeout: PATIENCE, token: None })
+    Ok(ServerEndpoint { uri, timeout: CALL_TIMEOUT, token: None })
 }

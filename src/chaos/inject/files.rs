@@ -8,7 +8,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::{
     data_files::{copy_directory, files_below, flip_bit},
-    inject::{Injection, Injector, name, processes::LOOK},
+    inject::{Injection, Injector, name, processes::POLL_INTERVAL},
     nodes::READY,
 };
 
@@ -18,15 +18,16 @@ const LOST_WORK: Duration = Duration::from_secs(1);
 const ATTEMPTS: usize = 3;
 
 impl Injector {
-    /// Flips a bit after a clean stop. If the node reports the damage, it is repaired as its message advises.
+    /// Stops a follower, flips a random bit in its Raft store, and starts it. If the node notices the damage, its data
+    /// is removed so that it rejoins, as its error message advises.
     pub(super) async fn damage_file(&mut self, wanted: usize) -> Result<Injection> {
         let node = self.healthy_follower(wanted).await?;
         let before = self.member(node).await.context("the node is not a member")?;
         let process = &self.nodes.all[node];
         process.terminate().await?;
         let files = files_below(&process.data.join("raft/store"));
-        let file = &files[self.chance.below(files.len())];
-        let bit = flip_bit(file, self.chance.below(u32::MAX as usize) as u64)?;
+        let file = &files[self.rng.below(files.len())];
+        let bit = flip_bit(file, self.rng.below(u32::MAX as usize) as u64)?;
         let damage = format!("bit {bit} of {}", file.strip_prefix(&process.data)?.display());
         self.nodes.launch(node)?;
         // With a damaged store it becomes a read replica, and the callers check what it answers.
@@ -43,12 +44,16 @@ impl Injector {
         Ok(Injection { target: name(node), evidence: Some(format!("it noticed {damage}, and {rejoined}")) })
     }
 
+    /// Restarts a follower with an older copy of its data directory, so that it lacks entries that it has acknowledged.
+    /// The node must quarantine the data and rejoin as a new member. An attempt that goes unnoticed because of an
+    /// election is repeated. If all do, the result has no evidence.
     pub(super) async fn roll_back_disk(&mut self, wanted: usize) -> Result<Injection> {
         for _ in 0..ATTEMPTS {
             let node = self.healthy_follower(wanted).await?;
             let before = self.member(node).await.context("the node is not a member")?;
             let process = &self.nodes.all[node];
-            let (copy, quarantine) = (process.data.with_extension("copy"), process.data.join("raft.quarantine"));
+            let copy = process.data.with_extension("copy");
+            let quarantine = process.data.join("raft.quarantine");
             process.terminate().await?;
             copy_directory(&process.data, &copy)?;
             self.nodes.launch(node)?;
@@ -71,14 +76,15 @@ impl Injector {
         Ok(Injection { target: name(wanted), evidence: None })
     }
 
-    /// Waits until all nodes vote and have what the leader has now. Returns `wanted`, or the next node if that one leads.
+    /// Waits until all nodes vote and have what the leader has now. Returns `wanted`, or the next node if that one
+    /// leads.
     async fn healthy_follower(&self, wanted: usize) -> Result<usize> {
         let count = self.nodes.all.len();
         let committed = self.raft(self.nodes.leader().await?).await["committed"].as_u64();
         let all_current = async {
             for node in 0..count {
                 while self.member(node).await.is_none() || self.raft(node).await["applied"].as_u64() < committed {
-                    sleep(LOOK).await;
+                    sleep(POLL_INTERVAL).await;
                 }
             }
         };

@@ -1,7 +1,7 @@
 //! Injects faults and repairs them.
 //!
-//! After an injection everything is repaired, even if the injection failed. Each injection returns evidence that the fault
-//! really happened.
+//! After an injection everything is repaired, even if the injection failed. Each injection returns evidence that the
+//! fault really happened.
 
 mod clients;
 mod files;
@@ -29,7 +29,7 @@ pub(crate) struct Injector {
     pub journal: Arc<RunJournal>,
     pub servers: Arc<Vec<ServerEndpoint>>,
     pub load_balancer: Arc<LoadBalancer>,
-    pub chance: SeededRng,
+    pub rng: SeededRng,
 }
 
 /// The target of a fault, and evidence that it happened. Without evidence it did not happen.
@@ -43,9 +43,9 @@ impl Injector {
     pub(crate) async fn draw(&mut self, kind: FaultKind) -> Result<TargetedFault> {
         let node = match kind {
             FaultKind::KillFollower | FaultKind::DamagedFile | FaultKind::RolledBackDisk | FaultKind::SlowRestart => {
-                self.led(false).await?
+                self.leader_or_follower(false).await?
             }
-            FaultKind::KillLeader | FaultKind::CutOffLeader => self.led(true).await?,
+            FaultKind::KillLeader | FaultKind::CutOffLeader => self.leader_or_follower(true).await?,
             FaultKind::KillMajority
             | FaultKind::KillAll
             | FaultKind::Terminate
@@ -53,6 +53,7 @@ impl Injector {
             | FaultKind::Rollback
             | FaultKind::Pause
             | FaultKind::Freeze
+            | FaultKind::CpuLimit
             | FaultKind::EmptiedDisk
             | FaultKind::FullDisk
             | FaultKind::FailingSync => self.any(),
@@ -63,39 +64,51 @@ impl Injector {
             | FaultKind::ProxyReset
             | FaultKind::MoveClients
             | FaultKind::Loss => 0,
-            FaultKind::ConnectionStorm | FaultKind::SlowSubscriber | FaultKind::HostileClient => self.any_ready().await,
+            FaultKind::ConnectionStorm | FaultKind::SlowSubscriber | FaultKind::Flood | FaultKind::HostileClient => {
+                self.any_ready().await
+            }
         };
         Ok(TargetedFault { kind, node, jump: 0 })
     }
 
+    /// Chooses the node, the size and the direction of a clock jump.
     async fn draw_jump(&mut self) -> Result<TargetedFault> {
-        // The leader is as likely as any other node.
-        let node = if self.chance.below(2) == 0 { self.led(true).await? } else { self.any() };
-        let seconds = 1 + self.chance.below(LARGEST_JUMP) as i64;
-        let jump = if self.chance.below(2) == 0 { seconds } else { -seconds };
+        // Half of the jumps go to the leader, and the other half to a random node.
+        let node = if self.rng.below(2) == 0 { self.leader_or_follower(true).await? } else { self.any() };
+        let seconds = 1 + self.rng.below(LARGEST_JUMP) as i64;
+        let jump = if self.rng.below(2) == 0 { seconds } else { -seconds };
         Ok(TargetedFault { kind: FaultKind::ClockJump, node, jump })
     }
 
+    /// Injects and repairs one fault, and records its times and evidence in the journal, also if it fails. First waits
+    /// for faults that must not overlap with this one.
     pub(crate) async fn inject(&mut self, fault: TargetedFault) -> Result<()> {
         let nodes = self.nodes.clone();
-        // No quorum survives a disk that lies while other voters are away, so these faults take turns. And a node that is cut off
-        // cannot tell the reset of its only proxied connection from a dead client.
+        // No quorum survives a disk that lies while other voters are away, so these faults take turns. And a node that
+        // is cut off cannot tell the reset of its only proxied connection from a dead client.
         let takes_turn = fault.kind.group() == FaultGroup::Network
             || fault.kind.changes_files()
             || fault.kind == FaultKind::ProxyReset;
         let _turn = if takes_turn { Some(nodes.network_turn.acquire().await?) } else { None };
         let from = self.journal.seconds();
-        let done = self.do_it(fault).await;
+        let done = self.dispatch(fault).await;
         let until = self.journal.seconds();
-        let (met, result) = match done {
-            Ok(met) => (met, Ok(())),
+        let (injection, result) = match done {
+            Ok(injection) => (injection, Ok(())),
             Err(error) => (Injection { target: "?".into(), evidence: None }, Err(error)),
         };
-        self.journal.injected(InjectedFault { fault, from, until, target: met.target, evidence: met.evidence });
+        self.journal.injected(InjectedFault {
+            fault,
+            from,
+            until,
+            target: injection.target,
+            evidence: injection.evidence,
+        });
         result
     }
 
-    async fn do_it(&mut self, TargetedFault { kind, node, jump }: TargetedFault) -> Result<Injection> {
+    /// Dispatches a fault to the method that injects and repairs it.
+    async fn dispatch(&mut self, TargetedFault { kind, node, jump }: TargetedFault) -> Result<Injection> {
         let around = |from, to| from == node || to == node;
         match kind {
             FaultKind::KillFollower | FaultKind::KillLeader => self.kill(&[node], Duration::from_secs(1)).await,
@@ -107,6 +120,8 @@ impl Injector {
             FaultKind::Rollback => self.switch(node, Release::Previous, Release::ThisHeldBack).await,
             FaultKind::Pause => self.pause(node, processes::PAUSED).await,
             FaultKind::Freeze => self.pause(node, processes::FROZEN).await,
+            FaultKind::CpuLimit => self.limit_cpu(node).await,
+            FaultKind::Flood => self.flood(node).await,
             FaultKind::ProxyReset => Ok(self.reset_proxy().await),
             FaultKind::MoveClients => Ok(self.move_clients().await),
             FaultKind::EmptiedDisk => self.empty(node).await,
@@ -130,24 +145,25 @@ impl Injector {
 
     /// A random node.
     fn any(&mut self) -> usize {
-        self.chance.below(self.nodes.all.len())
+        self.rng.below(self.nodes.all.len())
     }
 
     /// A random node that runs, or any node if none runs. A stopped node sends nothing that could be held back.
     fn any_running(&mut self) -> usize {
         let running = |node: &usize| self.nodes.all[*node].pid().is_some();
         let running: Vec<usize> = (0..self.nodes.all.len()).filter(running).collect();
-        if running.is_empty() { self.any() } else { running[self.chance.below(running.len())] }
+        if running.is_empty() { self.any() } else { running[self.rng.below(running.len())] }
     }
 
-    /// The leader, or a random other node.
-    async fn led(&mut self, leads: bool) -> Result<usize> {
+    /// Waits for a leader. Returns the leader if `leads` is true, and a random follower otherwise.
+    async fn leader_or_follower(&mut self, leads: bool) -> Result<usize> {
         let leader = self.nodes.leader().await?;
-        let others = 1 + self.chance.below(self.nodes.all.len() - 1);
+        let others = 1 + self.rng.below(self.nodes.all.len() - 1);
         Ok(if leads { leader } else { (leader + others) % self.nodes.all.len() })
     }
 }
 
+/// The name of a node in reports, where nodes count from 1.
 fn name(node: usize) -> String {
     format!("node {}", node + 1)
 }

@@ -17,6 +17,7 @@ pub(super) const LOSS: LinkCondition = LinkCondition { loss: 10, ..HEALTHY };
 pub(super) const SLOW: LinkCondition = LinkCondition { rate: Some(64 << 10), ..HEALTHY };
 
 impl Injector {
+    /// For a while, cuts all links between the largest minority, which begins at node `first`, and the other nodes.
     pub(super) async fn halves(&self, first: usize) -> Injection {
         let count = self.nodes.all.len();
         let is_small = |node: usize| (node + count - first) % count < count / 2;
@@ -25,7 +26,8 @@ impl Injector {
         self.degrade(format!("{} and the others", small.join(", ")), &between, CUT).await
     }
 
-    /// Sets the condition of some links for a while. `is_hit` gets the sender and the receiver of each link.
+    /// Gives `condition` to the links that `is_hit` selects by sender and receiver, and repairs them after [`LENGTH`].
+    /// `target` names them in the report. The result has no evidence if no data was affected.
     pub(super) async fn degrade(
         &self,
         target: String,

@@ -3,6 +3,7 @@
 use std::{os::unix::process::ExitStatusExt, time::Duration};
 
 use anyhow::{Context, Result, ensure};
+use roster_process::CpuLimit;
 use rustix::process::Signal;
 use tokio::time::{Instant, sleep};
 
@@ -20,14 +21,16 @@ const JUMPED: Duration = Duration::from_secs(6);
 /// How long a node may take to notice its broken disk, and how long the disk stays broken.
 const NOTICED: Duration = Duration::from_secs(20);
 const BROKEN: Duration = Duration::from_secs(3);
-pub(super) const LOOK: Duration = Duration::from_millis(100);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Injector {
+    /// Kills `count` consecutive nodes, beginning at `first`, and restarts them shortly after.
     pub(super) async fn kill_some(&mut self, first: usize, count: usize) -> Result<Injection> {
         let nodes: Vec<usize> = (0..count).map(|step| (first + step) % self.nodes.all.len()).collect();
         self.kill(&nodes, AWAY).await
     }
 
+    /// Kills these nodes with SIGKILL, restarts them after `away`, and waits until they are ready.
     pub(super) async fn kill(&mut self, nodes: &[usize], away: Duration) -> Result<Injection> {
         let mut were_killed = true;
         for node in nodes {
@@ -45,6 +48,7 @@ impl Injector {
         Ok(Injection { target: names(nodes), evidence: were_killed.then_some(evidence) })
     }
 
+    /// Stops a node with SIGTERM, restarts it, and waits until it is ready. Fails if it did not exit cleanly.
     pub(super) async fn terminate(&mut self, node: usize) -> Result<Injection> {
         let status = self.nodes.all[node].terminate().await?;
         self.nodes.launch(node)?;
@@ -53,6 +57,20 @@ impl Injector {
         Ok(Injection { target: name(node), evidence: Some("stopped with SIGTERM, and ready again".into()) })
     }
 
+    /// Throttles a node to 15 % of a core during a flood of registrations.
+    pub(super) async fn limit_cpu(&self, node: usize) -> Result<Injection> {
+        let Some(pid) = self.nodes.all[node].pid() else { return Ok(Injection { target: name(node), evidence: None }) };
+        let mut limit = CpuLimit::start(pid, 0.15)?;
+        // The usual clients need less than the limit.
+        self.flood(node).await?;
+        let periods = limit.lift();
+        Ok(Injection {
+            target: name(node),
+            evidence: (periods > 0).then(|| format!("throttled {periods} times during a flood")),
+        })
+    }
+
+    /// Suspends a node with SIGSTOP for `length`, resumes it, and waits until it is ready.
     pub(super) async fn pause(&mut self, node: usize, length: Duration) -> Result<Injection> {
         let process = &self.nodes.all[node];
         process.signal(Signal::STOP)?;
@@ -63,6 +81,7 @@ impl Injector {
         Ok(Injection { target: name(node), evidence: was_paused.then(|| "SIGSTOP stopped it".into()) })
     }
 
+    /// Kills a node, deletes its data, restarts it, and waits until it has rejoined as a new Raft member.
     pub(super) async fn empty(&mut self, node: usize) -> Result<Injection> {
         let before = self.member(node).await.context("the node is not a member yet")?;
         self.nodes.all[node].kill()?;
@@ -80,10 +99,11 @@ impl Injector {
                 return Ok(format!("member {before} came back as the new member {now}"));
             }
             ensure!(Instant::now() < until, "{} did not become a member again within {READY:?}", name(node));
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
+    /// Shifts the wall clock of a node by `seconds` for a while, through the preloaded library.
     pub(super) async fn jump(&mut self, node: usize, seconds: i64) -> Result<Injection> {
         let shim = self.shim(node)?;
         let before = shim.times()?;
@@ -101,7 +121,7 @@ impl Injector {
         let until = Instant::now() + NOTICED;
         let mut noticed = None;
         while noticed.is_none() && Instant::now() < until {
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
             let raft = self.nodes.cluster(node).await.map(|cluster| cluster["raft"].clone());
             noticed = raft.filter(|raft| raft["part"] == "broken").map(|raft| raft["why"].to_string());
         }

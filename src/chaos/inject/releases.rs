@@ -13,10 +13,11 @@ use crate::nodes::{READY, Release};
 const LEADS: Duration = Duration::from_secs(2);
 /// How long a transfer of the leadership is tried while other faults go on, which may prevent it.
 const TRANSFER: Duration = Duration::from_secs(3);
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Injector {
-    /// Restarts a node with a release. If it has that one already, it gets the other one first.
+    /// Upgrades or rolls back a node to the release `to`. A node that already runs `to` is first restarted with `from`,
+    /// so that the release really changes.
     pub(super) async fn switch(&mut self, node: usize, to: Release, from: Release) -> Result<Injection> {
         if *self.nodes.all[node].release.lock() == to {
             self.restart_as(node, from, TRANSFER).await?;
@@ -25,7 +26,8 @@ impl Injector {
         Ok(Injection { target: name(node), evidence: Some(format!("started with the other release, and {role}")) })
     }
 
-    /// Returns whether the node became the leader within `transfer`.
+    /// Restarts a node with `release`, and tries to make it the leader, so that it replicates to the others. Returns
+    /// whether it became the leader within `transfer`.
     async fn restart_as(&mut self, node: usize, release: Release, transfer: Duration) -> Result<bool> {
         *self.nodes.all[node].release.lock() = release;
         self.terminate(node).await?;
@@ -34,7 +36,8 @@ impl Injector {
         Ok(leads)
     }
 
-    /// Gives all nodes this release without a limit, and waits until they have its cluster version.
+    /// Restarts each node with this binary and no `--max-cluster-version` limit, and makes it the leader once. Then
+    /// waits until all nodes have the newest cluster version.
     pub(crate) async fn finish_upgrade(&mut self) -> Result<()> {
         for node in 0..self.nodes.all.len() {
             ensure!(self.restart_as(node, Release::This, READY).await?, "{} cannot become the leader", name(node));
@@ -44,7 +47,7 @@ impl Injector {
             while self.nodes.cluster(node).await.is_none_or(|seen| seen["raft"]["version"] != ClusterVersion::NEWEST.0)
             {
                 ensure!(Instant::now() < until, "{} does not have the new cluster version", name(node));
-                sleep(LOOK).await;
+                sleep(POLL_INTERVAL).await;
             }
         }
         Ok(())

@@ -1,7 +1,7 @@
 //! A library that is preloaded into a node (LD_PRELOAD). It lets disks fail and clocks jump while the node runs.
 //!
-//! `build.rs` compiles `source.rs`, and the result is embedded in this binary. The current fault is stored in a page of memory
-//! that the library shares with the chaos runner, so a check of it costs almost nothing.
+//! `build.rs` compiles `source.rs`, and the result is embedded in this binary. The current fault is stored in a page of
+//! memory that the library shares with the chaos runner, so a check of it costs almost nothing.
 
 use std::{
     fs::{self, File},
@@ -39,7 +39,8 @@ pub fn install(dir: &Path) -> Result<PathBuf> {
     Ok(library)
 }
 
-/// For tests with a preloaded library of their own: compiles it into a directory and returns its path. It may use `real.rs`.
+/// For tests with a preloaded library of their own: compiles it into a directory and returns its path. It may use
+/// `real.rs`.
 pub fn compile(source: &Path, dir: &Path) -> Result<PathBuf> {
     let library = dir.join("shim.so");
     let rustc = std::env::var("RUSTC").unwrap_or_else(|_| "rustc".into());
@@ -54,7 +55,8 @@ pub fn compile(source: &Path, dir: &Path) -> Result<PathBuf> {
     Ok(library)
 }
 
-/// The library of one node. The shared page contains three numbers: the fault, its parameter, and how often it happened.
+/// The library of one node. The shared page contains three numbers: the fault, its parameter, and how often it
+/// happened.
 pub struct Shim {
     library: PathBuf,
     page: PathBuf,
@@ -63,7 +65,8 @@ pub struct Shim {
 }
 
 impl Shim {
-    /// Creates the page, without a fault. Only files below `root` can fail later.
+    /// Creates the file `page`, which the library maps as shared memory, with no fault set. Only files below `root` can
+    /// fail later.
     pub fn new(library: &Path, page: PathBuf, root: PathBuf) -> Result<Self> {
         let file = File::options().read(true).write(true).create(true).truncate(true).open(&page)?;
         file.write_all_at(&[0; 24], 0)?;

@@ -37,6 +37,7 @@ unsafe extern "C" {
     fn __errno_location() -> *mut c_int;
 }
 
+/// The page that is shared with the chaos runner, mapped at the first call. None if it cannot be mapped.
 fn page() -> Option<&'static FaultPage> {
     use std::os::fd::AsRawFd;
     static PAGE: OnceLock<usize> = OnceLock::new();
@@ -50,7 +51,8 @@ fn page() -> Option<&'static FaultPage> {
     unsafe { (at as *const FaultPage).as_ref() }
 }
 
-/// Whether a call must fail for this file. Sets `errno` if so.
+/// Whether the fault `what` is active and the descriptor `file` is below `CHAOS_ROOT`. If so, sets `errno` to `why`,
+/// and counts the fault.
 fn fails(what: i64, why: c_int, file: c_int) -> bool {
     let Some(page) = page().filter(|page| page.what.load(Relaxed) == what) else { return false };
     let before = unsafe { *__errno_location() };
@@ -61,6 +63,7 @@ fn fails(what: i64, why: c_int, file: c_int) -> bool {
     fails
 }
 
+/// Replaces the C function, and shifts the wall clock while a clock fault is active.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn clock_gettime(clock: c_int, time: *mut Timespec) -> c_int {
     type ClockGettimeFn = unsafe extern "C" fn(c_int, *mut Timespec) -> c_int;
@@ -74,30 +77,35 @@ pub unsafe extern "C" fn clock_gettime(clock: c_int, time: *mut Timespec) -> c_i
     result
 }
 
+/// Replaces the C function, and fails with `ENOSPC` while the node's disk is simulated as full.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn write(file: c_int, bytes: *const c_void, length: usize) -> isize {
     type WriteFn = unsafe extern "C" fn(c_int, *const c_void, usize) -> isize;
     if fails(FULL, ENOSPC, file) { -1 } else { unsafe { real!(c"write", WriteFn)(file, bytes, length) } }
 }
 
+/// Replaces the C function, and fails with `ENOSPC` while the node's disk is simulated as full.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn pwrite64(file: c_int, bytes: *const c_void, length: usize, at: c_long) -> isize {
     type Pwrite64Fn = unsafe extern "C" fn(c_int, *const c_void, usize, c_long) -> isize;
     if fails(FULL, ENOSPC, file) { -1 } else { unsafe { real!(c"pwrite64", Pwrite64Fn)(file, bytes, length, at) } }
 }
 
+/// Replaces the C function, and fails with `ENOSPC` while the node's disk is simulated as full.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn ftruncate64(file: c_int, length: c_long) -> c_int {
     type Ftruncate64Fn = unsafe extern "C" fn(c_int, c_long) -> c_int;
     if fails(FULL, ENOSPC, file) { -1 } else { unsafe { real!(c"ftruncate64", Ftruncate64Fn)(file, length) } }
 }
 
+/// Replaces the C function, and fails with `EIO` for the node's files while a sync fault is active.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn fsync(file: c_int) -> c_int {
     type FsyncFn = unsafe extern "C" fn(c_int) -> c_int;
     if fails(SYNC, EIO, file) { -1 } else { unsafe { real!(c"fsync", FsyncFn)(file) } }
 }
 
+/// Replaces the C function, and fails with `EIO` for the node's files while a sync fault is active.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn fdatasync(file: c_int) -> c_int {
     type FdatasyncFn = unsafe extern "C" fn(c_int) -> c_int;

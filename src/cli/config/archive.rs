@@ -1,16 +1,22 @@
-//! Exports and imports the zip files of Nacos. Nodes serve its console API without a context path too.
+//! Exports and imports the zip files of Nacos, and imports dumps. Nodes serve its console API without a context path
+//! too.
 
-use std::{path::PathBuf, process::ExitCode};
+use std::{collections::BTreeMap, path::PathBuf, process::ExitCode};
 
 use anyhow::{Context, ensure};
 use clap::{Args, ValueEnum};
-use roster_model::{DEFAULT_NAMESPACE, limits::CONFIG_BODY_BYTES};
-use serde_json::json;
+use roster_model::{
+    ChangedBy, Config, ConfigError, DEFAULT_NAMESPACE, Namespace,
+    limits::{CONFIG_BODY_BYTES, CONFIG_BYTES},
+};
+use roster_ops::configs::archive::{self, ArchiveLimits, IndexFormat};
+use serde_json::{Value, json};
 
+use super::sql_dump;
 use crate::{
     ApiArgs,
     client::{download, upload},
-    items, text,
+    items, namespace, printable, table, text,
 };
 
 #[derive(Args)]
@@ -29,9 +35,12 @@ pub(crate) struct ExportArgs {
 
 #[derive(Args)]
 pub(crate) struct ImportArgs {
-    /// The zip file.
+    /// The zip file, or a dump whose name ends with .sql.
     file: PathBuf,
-    /// Namespace that gets the configs. It must exist.
+    /// Show what would be imported, and change nothing.
+    #[arg(long)]
+    dry_run: bool,
+    /// Namespace that gets the configs of a zip, or those of the default namespace in a dump. It must exist.
     #[arg(long, default_value = DEFAULT_NAMESPACE)]
     namespace: String,
     /// What happens to a config that exists.
@@ -48,6 +57,7 @@ enum ExistingConfigs {
 }
 
 impl ExportArgs {
+    /// Runs `roster config export`: downloads the matching configs as a zip file. Fails if there are none.
     pub(super) async fn run(&self) -> anyhow::Result<ExitCode> {
         let group = self.group.as_deref().unwrap_or_default();
         let all = self.target.get("/configs", &[("namespace", self.namespace.as_str()), ("group", group)]).await?;
@@ -61,22 +71,153 @@ impl ExportArgs {
     }
 }
 
+/// What a zip or a dump has.
+#[derive(Debug, Default)]
+pub(super) struct ImportContent {
+    pub(super) configs: Vec<Config>,
+    /// To be created unless they exist.
+    pub(super) namespaces: Vec<Namespace>,
+    /// What is left out, and why.
+    pub(super) ignored: Vec<String>,
+}
+
+/// Splits sorted configs into parts of one namespace each. A node accepts the zip of a part, even if it does not
+/// compress at all.
+fn parts(configs: &[Config]) -> impl Iterator<Item = &[Config]> {
+    /// More than the names and attributes of a config take in a zip.
+    const OVERHEAD: usize = 4 << 10;
+    let mut bytes = 0;
+    configs.chunk_by(move |last, next| {
+        bytes += last.content.len() + OVERHEAD;
+        let fits = last.key.namespace == next.key.namespace && bytes + 2 * CONFIG_BYTES < CONFIG_BODY_BYTES;
+        if !fits {
+            bytes = 0;
+        }
+        fits
+    })
+}
+
 impl ImportArgs {
+    /// Runs `roster config import`: checks the whole file first, and then imports it or shows a preview.
     pub(super) async fn run(&self) -> anyhow::Result<ExitCode> {
-        let zip = std::fs::read(&self.file).with_context(|| format!("cannot read {}", self.file.display()))?;
-        let mib = CONFIG_BODY_BYTES >> 20;
+        let mut content = self.read().with_context(|| format!("nothing was imported from {}", self.file.display()))?;
+        let known = self.target.get("/namespaces", &[]).await?;
+        let exists = |id: &str| {
+            id == DEFAULT_NAMESPACE || items(&known).iter().any(|one| one["id"] == id && one["created"] == true)
+        };
         ensure!(
-            zip.len() < CONFIG_BODY_BYTES,
-            "the zip has more than {mib} MiB; export and import one group at a time"
+            self.namespace.is_empty() || exists(&self.namespace),
+            "namespace not exist: create {} with `roster namespace add`",
+            self.namespace
         );
-        let policy = if matches!(self.existing, ExistingConfigs::Skip) { "SKIP" } else { "OVERWRITE" };
-        let query = [("namespaceId", self.namespace.as_str()), ("policy", policy)];
-        let report = upload(&self.target.server, "/v3/console/cs/config/import", &query, &zip).await?;
-        let mut lines = vec![format!("imported {} configs", report["succCount"])];
-        let skipped = |one| format!("skipped {}/{}: it exists", text(one, "group"), text(one, "dataId"));
-        lines.extend(items(&report["skipData"]).iter().map(skipped));
-        lines
-            .extend(items(&report["unrecognizedData"]).iter().map(|one| format!("ignored: {}", text(one, "itemName"))));
+        content.namespaces.retain(|namespace| !exists(&namespace.id));
+        let (mut report, mut lines) =
+            if self.dry_run { self.preview(&content).await? } else { self.import(&content).await? };
+        if !content.ignored.is_empty() {
+            report["unrecognizedCount"] = content.ignored.len().into();
+            report["unrecognizedData"] = content.ignored.iter().map(|name| json!({"itemName": name})).collect();
+        }
+        report["newNamespaces"] = content.namespaces.iter().map(|namespace| namespace.id.as_str()).collect();
+        lines.extend(content.namespaces.iter().map(|namespace| format!("new namespace: {}", namespace.id)));
+        lines.extend(content.ignored.iter().map(|what| format!("ignored: {}", printable(what))));
         self.target.report(&report, &lines.join("\n"))
+    }
+
+    /// Reads and checks the whole file. The configs are sorted.
+    fn read(&self) -> anyhow::Result<ImportContent> {
+        let bytes = std::fs::read(&self.file).context("cannot read it")?;
+        let mut content = if self.file.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("sql")) {
+            sql_dump::read(&bytes, &self.namespace)?
+        } else {
+            let zip = archive::read(&bytes, &self.namespace, &ChangedBy::default(), ArchiveLimits::LOCAL)?;
+            for config in &zip.configs {
+                check(config).with_context(|| config.key.to_string())?;
+            }
+            ImportContent { configs: zip.configs, namespaces: Vec::new(), ignored: zip.unrecognized }
+        };
+        ensure!(
+            !content.configs.is_empty(),
+            "it has no configs; a zip needs files GROUP/dataId, and a dump rows of config_info"
+        );
+        content.configs.sort_by(|a, b| a.key.cmp(&b.key));
+        Ok(content)
+    }
+
+    /// What an import would do with each config, as JSON and as text.
+    async fn preview(&self, content: &ImportContent) -> anyhow::Result<(Value, Vec<String>)> {
+        let known = self.target.get("/configs", &[("namespace", "*")]).await?;
+        let known: BTreeMap<_, _> = items(&known)
+            .iter()
+            .map(|one| (["namespace", "group", "dataId"].map(|name| text(one, name)), text(one, "md5")))
+            .collect();
+        let mut table = table(&["ACTION", "CONFIG", "FORMAT", "BYTES"]);
+        let mut planned = Vec::new();
+        for Config { key, md5, attributes, content, .. } in &content.configs {
+            let action =
+                match (known.get(&[&key.namespace, &key.group, &key.id].map(ToString::to_string)), self.existing) {
+                    (None, _) => "create",
+                    (Some(own), _) if own == md5 => "same",
+                    (Some(_), ExistingConfigs::Skip) => "skip",
+                    (Some(_), ExistingConfigs::Overwrite) => "overwrite",
+                };
+            table.add_row([action, &key.to_string(), attributes.format.name(), &content.len().to_string()]);
+            planned.push(json!({"config": key.to_string(), "action": action}));
+        }
+        Ok((json!({"configs": planned}), vec![table.to_string()]))
+    }
+
+    /// Creates the missing namespaces, and uploads the configs as zip files that fit the size limit of a node. Returns
+    /// what was done, as the JSON of Nacos and as lines of text.
+    async fn import(&self, content: &ImportContent) -> anyhow::Result<(Value, Vec<String>)> {
+        for Namespace { id, name, description } in &content.namespaces {
+            let created = namespace::create(&self.target, id, name, description.as_deref().unwrap_or_default()).await;
+            created.with_context(|| format!("cannot create the namespace {id}, so no config was imported"))?;
+        }
+        let policy = if matches!(self.existing, ExistingConfigs::Skip) { "SKIP" } else { "OVERWRITE" };
+        let mut imported = 0;
+        let mut skipped = Vec::new();
+        for part in parts(&content.configs) {
+            let query = [("namespaceId", part[0].key.namespace.as_str()), ("policy", policy)];
+            let report = upload(
+                &self.target.server,
+                "/v3/console/cs/config/import",
+                &query,
+                &archive::write(part, IndexFormat::Yaml)?,
+            )
+            .await;
+            let report = report.with_context(|| {
+                format!("{imported} of {} configs were imported, but the next part failed", content.configs.len())
+            })?;
+            imported += report["succCount"].as_u64().unwrap_or_default();
+            skipped.extend_from_slice(items(&report["skipData"]));
+        }
+        let mut lines = vec![format!("imported {imported} configs")];
+        lines.extend(
+            skipped.iter().map(|one| format!("skipped {}/{}: it exists", text(one, "group"), text(one, "dataId"))),
+        );
+        Ok((json!({"succCount": imported, "skipCount": skipped.len(), "skipData": skipped}), lines))
+    }
+}
+
+/// Refuses a config that no node would accept.
+pub(super) fn check(config: &Config) -> Result<(), ConfigError> {
+    if config.content.len() > CONFIG_BYTES {
+        Err(ConfigError::TooLong(config.content.len(), CONFIG_BYTES))
+    } else {
+        config.check()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_large_import_is_split_by_size_and_by_namespace() {
+        let key = |namespace| roster_model::ConfigKey::new(namespace, "", "app").expect("legal");
+        let mut configs =
+            vec![Config::new(key("a"), &"x".repeat(CONFIG_BYTES), Default::default(), ChangedBy::default()); 71];
+        configs[70].key = key("b");
+        assert_eq!(Vec::from_iter(parts(&configs).map(<[_]>::len)), [14, 14, 14, 14, 14, 1]);
     }
 }

@@ -1,7 +1,8 @@
-//! Compares a directory with the configs, and applies it. Each config is a file `GROUP/dataId`, as in an unpacked export.
+//! Compares a directory with the configs, and applies it. Each config is a file `GROUP/dataId`, as in an unpacked
+//! export.
 //!
-//! Both commands note in `.roster/` which MD5 each config had. `apply` replaces only that content. So it does not overwrite a
-//! change by somebody else that no `diff` has shown.
+//! Both commands note in `.roster/` which MD5 each config had. `apply` replaces only that content. So it does not
+//! overwrite a change by somebody else that no `diff` has shown.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -42,7 +43,7 @@ struct PlannedChange {
     key: ConfigKey,
     /// The content of the file. None if there is none.
     content: Option<String>,
-    /// Of the config. Empty if there is none.
+    /// The MD5 of the config in the cluster. Empty if the config does not exist.
     md5: String,
     format: ConfigFormat,
 }
@@ -56,6 +57,7 @@ impl PlannedChange {
         ConfigNames::new(&self.key.namespace, &self.key.group, &self.key.id)
     }
 
+    /// The verb for this change in the output.
     fn action(&self) -> &'static str {
         match self.content {
             None => "remove",
@@ -64,7 +66,8 @@ impl PlannedChange {
         }
     }
 
-    /// Refuses a file that no node would accept.
+    /// Refuses a file that is empty or too large, or that has invalid syntax unless `skip_syntax`. A removal always
+    /// passes.
     fn check(&self, skip_syntax: bool) -> anyhow::Result<()> {
         let Some(content) = &self.content else { return Ok(()) };
         let sizes = 1..=roster_model::limits::CONFIG_BYTES;
@@ -81,7 +84,8 @@ fn entries(dir: &Path) -> anyhow::Result<Vec<(String, PathBuf)>> {
     Ok(named.filter(|(name, _)| !name.starts_with('.')).collect())
 }
 
-/// Notes what the configs are like. Version control ignores the note.
+/// Saves the MD5 of each config in `file`, so that the next `apply` notices changes by others. Adds a `.gitignore`
+/// beside it. A failure is only a warning.
 fn remember(file: &Path, seen: &SeenContents) {
     let written = fs::create_dir_all(file.with_file_name(""))
         .and_then(|()| fs::write(file.with_file_name(".gitignore"), "*\n"))
@@ -92,9 +96,11 @@ fn remember(file: &Path, seen: &SeenContents) {
 }
 
 impl DirectoryArgs {
-    /// What differs, and the MD5 of all configs that the directory is about.
+    /// Compares the files with the configs in the cluster. Returns the changes that `apply` would make, and the current
+    /// MD5 of each compared config.
     async fn plan(&self) -> anyhow::Result<(Vec<PlannedChange>, SeenContents)> {
-        let (mut files, mut groups) = (BTreeMap::new(), BTreeSet::new());
+        let mut files = BTreeMap::new();
+        let mut groups = BTreeSet::new();
         for (group, dir) in entries(&self.dir)?.into_iter().filter(|(_, path)| path.is_dir()) {
             for (id, path) in entries(&dir)? {
                 let key = ConfigKey::new(&self.namespace, &group, &id).with_context(|| path.display().to_string())?;
@@ -114,7 +120,8 @@ impl DirectoryArgs {
         {
             files.entry(key.clone()).or_default();
         }
-        let (mut changes, mut current) = (Vec::new(), SeenContents::new());
+        let mut changes = Vec::new();
+        let mut current = SeenContents::new();
         for (key, content) in files {
             let member = |name| known.get(&key).map(|one| text(one, name)).unwrap_or_default();
             let format = ConfigFormat::named(&member("format")).unwrap_or_default().or(ConfigFormat::of_file(&key.id));
@@ -127,19 +134,19 @@ impl DirectoryArgs {
         Ok((changes, current))
     }
 
-    /// The file of the note. It is the same through each node of a cluster.
+    /// The path in `.roster/` where the last seen MD5s are saved. It is named after the Raft group and the namespace,
+    /// so it does not depend on which node is asked.
     async fn seen_file(&self) -> anyhow::Result<PathBuf> {
         let name = format!("{} {}", text(&self.target.get("/cluster", &[]).await?["raft"], "group"), self.namespace);
-        Ok(self
-            .dir
-            .join(".roster")
-            .join(name.replace(|c: char| !c.is_ascii_alphanumeric(), "-"))
-            .with_extension("json"))
+        Ok(self.dir.join(".roster").join(name.replace(|c: char| !c.is_alphanumeric() && c != '.', "-") + ".json"))
     }
 
+    /// Runs `roster config diff`: prints what `apply` would change, and saves the MD5s that it saw. The exit code is 1
+    /// if anything differs.
     pub(super) async fn diff(&self) -> anyhow::Result<ExitCode> {
         let (changes, current) = self.plan().await?;
-        let (mut shown, mut listed) = (Vec::new(), Vec::new());
+        let mut shown = Vec::new();
+        let mut listed = Vec::new();
         for change in &changes {
             let before = match change.md5.as_str() {
                 "" => Value::Null,
@@ -158,6 +165,8 @@ impl DirectoryArgs {
         Ok(if changes.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     }
 
+    /// Runs `roster config apply`: makes the configs equal to the files, one by one. Changes nothing if a file is
+    /// invalid, or if an affected config was changed since the last `diff` or `apply`.
     pub(super) async fn apply(&self, skip_check: bool, options: &ChangeOptions) -> anyhow::Result<ExitCode> {
         let (changes, mut current) = self.plan().await?;
         let file = self.seen_file().await?;
@@ -189,7 +198,8 @@ impl DirectoryArgs {
             .await
     }
 
-    /// Changes a config if it is still as it was planned. The syntax is checked already.
+    /// Publishes or removes one config, on the condition that it still has the MD5 that the plan saw. The node skips
+    /// the syntax check, which the caller has done.
     async fn send(&self, change: &PlannedChange, message: &str) -> anyhow::Result<Value> {
         let Some(content) = &change.content else {
             let query = change.names().and(&[("expectedMd5", &change.md5), ("message", message)]);

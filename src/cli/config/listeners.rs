@@ -23,34 +23,40 @@ pub(super) struct WaitOption {
     timeout: Duration,
 }
 
-/// For each address whose long polls were told of the change: one of them, and the most listeners that the address had.
+/// Tracks long-polling clients that were notified of a change. For each address: one of its listeners, and the highest
+/// number of listeners that the address has had.
 #[derive(Default)]
 struct PollingClients(BTreeMap<String, (Value, usize)>);
 
 impl PollingClients {
-    /// Takes the present listeners. Returns those that were told, never polled again, and are forgotten by their node.
+    /// Records the current listeners, and returns one listener for each address where a notified client has vanished
+    /// without polling again. Such a client must not count as having the new content.
     fn silent(&mut self, all: &[Value]) -> Vec<Value> {
         let mut counts = BTreeMap::<String, usize>::new();
-        all.iter().for_each(|one| *counts.entry(text(one, "address")).or_default() += 1);
-        for one in all.iter().filter(|one| one["answered"] == true && one["current"] != true) {
-            let (_, most) = self.0.entry(text(one, "address")).or_insert_with(|| (one.clone(), 0));
-            *most = counts[&text(one, "address")].max(*most);
+        for one in all {
+            *counts.entry(text(one, "address")).or_default() += 1;
         }
-        let missing = self.0.iter().filter(|(address, (_, most))| counts.get(*address) < Some(most));
+        for one in all.iter().filter(|one| one["answered"] == true && one["current"] != true) {
+            let (_, max_count) = self.0.entry(text(one, "address")).or_insert_with(|| (one.clone(), 0));
+            *max_count = counts[&text(one, "address")].max(*max_count);
+        }
+        let missing = self.0.iter().filter(|(address, (_, max_count))| counts.get(*address) < Some(max_count));
         missing.map(|(_, (one, _))| one.clone()).collect()
     }
 }
 
 impl WaitOption {
-    /// With `--wait`, waits until all listeners of these configs have their content, and all nodes that are not down have said so.
-    /// `published` is the MD5 of a new content.
+    /// With `--wait`, polls until all nodes that are not down report that the listeners of these configs have their
+    /// content. After `--timeout` it names those that do not, and the exit code is a failure. With `published`, the MD5
+    /// of a new content, it also says if only some listeners get that content.
     pub(super) async fn until_delivered(
         &self,
         target: &ApiArgs,
         configs: &[ConfigNames<'_>],
         published: Option<&str>,
     ) -> anyhow::Result<ExitCode> {
-        let (deadline, mut code) = (Instant::now() + self.timeout, ExitCode::SUCCESS);
+        let deadline = Instant::now() + self.timeout;
+        let mut code = ExitCode::SUCCESS;
         let mut pending =
             Vec::from_iter(configs.iter().filter(|_| self.wait).map(|one| (one, PollingClients::default())));
         while !pending.is_empty() {
@@ -73,7 +79,10 @@ impl WaitOption {
                     continue;
                 } else {
                     let count = format!("{} of {} listeners", behind.len(), all.len() + silent.len());
-                    say(format_args!("{name}: {count} do not have their content yet:\n{}", listed(behind.into_iter())));
+                    say(format_args!(
+                        "{name}: {count} do not have their content yet:\n{}",
+                        format_listeners(behind.into_iter())
+                    ));
                     code = ExitCode::FAILURE;
                 }
                 say_missing(&answer);
@@ -84,7 +93,8 @@ impl WaitOption {
     }
 }
 
-fn listed<'a>(listeners: impl Iterator<Item = &'a Value>) -> String {
+/// Formats listeners as a table, with whether each has the current content.
+fn format_listeners<'a>(listeners: impl Iterator<Item = &'a Value>) -> String {
     let mut table = table(&["ADDRESS", "APP", "SDK", "TAG", "NODE", "MD5", "CONTENT"]);
     for one in listeners {
         let state = if one["current"] == true { "current" } else { "outdated" };
@@ -94,10 +104,11 @@ fn listed<'a>(listeners: impl Iterator<Item = &'a Value>) -> String {
     table.to_string()
 }
 
+/// Runs `roster config listeners`.
 pub(super) async fn show(config: &ConfigArgs) -> anyhow::Result<ExitCode> {
     let answer = config.target.get("/configs/listeners", &config.names().0).await?;
     say_missing(&answer);
-    config.target.report(&answer, &listed(items(&answer["listeners"]).iter()))
+    config.target.report(&answer, &format_listeners(items(&answer["listeners"]).iter()))
 }
 
 #[cfg(test)]

@@ -1,9 +1,12 @@
-//! The command `roster config`. `directory.rs` has `diff` and `apply`, `archive.rs` has `export` and `import`, and `listeners.rs`
-//! has `listeners` and `--wait`.
+//! The command `roster config`. `directory.rs` has `diff` and `apply`, `archive.rs` has `export` and `import`, and
+//! `listeners.rs` has `listeners` and `--wait`. `sql_dump.rs` reads MySQL dumps.
 
 mod archive;
 mod directory;
 mod listeners;
+mod sql_dump;
+#[cfg(test)]
+mod sql_dump_test;
 
 use std::{
     io::{Read, Write},
@@ -69,7 +72,7 @@ pub(super) enum ConfigCommand {
     },
     /// List the clients that listen to a config, and whether they have its content.
     Listeners(ConfigArgs),
-    /// Show how the files DIR/GROUP/dataId differ from the configs. The exit code is 1 if they do.
+    /// Show how the files DIR/GROUP/dataId differ from the configs. The exit code is 1 if they do, and 2 after an error.
     Diff(directory::DirectoryArgs),
     /// Make the configs equal to the files DIR/GROUP/dataId, unless somebody changed one since the last diff or apply there.
     Apply {
@@ -83,7 +86,7 @@ pub(super) enum ConfigCommand {
     },
     /// Write the configs of a namespace to a zip file, which Nacos can import.
     Export(archive::ExportArgs),
-    /// Create configs from a zip file of Nacos or Roster.
+    /// Create configs from a zip file of Nacos or Roster, or from a MySQL dump of the database of Nacos.
     Import(archive::ImportArgs),
 }
 
@@ -189,14 +192,16 @@ impl<'a> ConfigNames<'a> {
         Self([("namespace", namespace), ("group", group), ("dataId", data_id)])
     }
 
-    /// A query with more parameters.
+    /// The names of the config as query parameters, followed by `more`.
     fn and(self, more: &[(&'static str, &'a str)]) -> Vec<(&'static str, &'a str)> {
         [&self.0, more].concat()
     }
 
-    /// A body with more members.
+    /// Adds the names of the config to the JSON body of a request.
     fn body(self, mut members: Value) -> Value {
-        self.0.into_iter().for_each(|(name, value)| members[name] = value.into());
+        for (name, value) in self.0 {
+            members[name] = value.into();
+        }
         members
     }
 }
@@ -206,13 +211,13 @@ impl ConfigArgs {
         ConfigNames::new(&self.namespace, &self.group, &self.data_id)
     }
 
-    /// A version with its content. Without a revision, the current one.
+    /// Fetches the version of the config with this `revision`, or else the current one, with its content.
     async fn version(&self, revision: Option<u64>) -> anyhow::Result<Value> {
         let revision = revision.map(|revision| revision.to_string()).unwrap_or_default();
         self.target.get("/configs/content", &self.names().and(&[("revision", &revision)])).await
     }
 
-    /// Sends a change. `done` is what it prints.
+    /// Posts a change of this config with the JSON `members`, prints `done`, and with `--wait` waits for the listeners.
     async fn post(
         &self,
         path: &str,
@@ -226,10 +231,12 @@ impl ConfigArgs {
         change.wait.until_delivered(&self.target, &[self.names()], answer["md5"].as_str()).await
     }
 
-    /// Removes the config, or stops the gray release `gray`.
+    /// Removes the config, or only its gray release `gray` unless that is empty, and prints the outcome. It is no error
+    /// if there is none. With `--wait` it waits for the listeners.
     async fn remove(&self, gray: &str, change: &ChangeOptions) -> anyhow::Result<ExitCode> {
         let query = self.names().and(&[("gray", gray), ("message", &change.message)]);
-        let (answer, name) = (self.target.delete("/configs/content", &query).await?, &self.data_id);
+        let answer = self.target.delete("/configs/content", &query).await?;
+        let name = &self.data_id;
         let done = match (answer["removed"] == true, gray) {
             (true, "") => format!("removed {name}"),
             (true, _) => format!("stopped the gray release {gray} of {name}"),
@@ -242,11 +249,13 @@ impl ConfigArgs {
 }
 
 impl GrayReleaseArgs {
+    /// The name of the gray release in the API: that for `--tag`, or else the beta.
     fn name(&self) -> String {
         self.tag.as_ref().map_or_else(|| Audience::BETA.into(), |tag| Audience::Tag(tag.into()).gray_name().into())
     }
 }
 
+/// Runs a subcommand of `roster config`.
 pub(super) async fn run(command: ConfigCommand) -> anyhow::Result<ExitCode> {
     match command {
         ConfigCommand::Get { config, revision } => {
@@ -275,7 +284,8 @@ pub(super) async fn run(command: ConfigCommand) -> anyhow::Result<ExitCode> {
             })
         }
         ConfigCommand::Compare { config, from, to } => {
-            let (before, after) = (config.version(Some(from)).await?, config.version(to).await?);
+            let before = config.version(Some(from)).await?;
+            let after = config.version(to).await?;
             let lines = compare(content(&before), content(&after));
             let shown = if lines.is_empty() { "both have the same content".into() } else { comparison(&lines) };
             config.target.report(&json!({"lines": lines}), &shown)
@@ -285,13 +295,18 @@ pub(super) async fn run(command: ConfigCommand) -> anyhow::Result<ExitCode> {
             config.post("/configs/restore", json!({"revision": revision}), &change, &done).await
         }
         ConfigCommand::Listeners(config) => listeners::show(&config).await,
-        ConfigCommand::Diff(directory) => directory.diff().await,
+        ConfigCommand::Diff(directory) => Ok(directory.diff().await.unwrap_or_else(|error| {
+            // As with diff(1), scripts must be able to tell an error from a difference.
+            roster_process::terminal::say(format_args!("roster: {error:#}"));
+            ExitCode::from(2)
+        })),
         ConfigCommand::Apply { directory, skip_check, change } => directory.apply(skip_check, &change).await,
         ConfigCommand::Export(args) => args.run().await,
         ConfigCommand::Import(args) => args.run().await,
     }
 }
 
+/// Runs `roster config set`: publishes a file as the content of a config or of a gray release.
 async fn set(args: SetConfigArgs) -> anyhow::Result<ExitCode> {
     let SetConfigArgs { config, beta_ips, tag, .. } = &args;
     let members = json!({
@@ -309,6 +324,7 @@ async fn set(args: SetConfigArgs) -> anyhow::Result<ExitCode> {
     config.post("/configs/content", members, &args.change, &format!("set {}{clients}", config.data_id)).await
 }
 
+/// Runs `roster config list`: prints the configs of a namespace that match all filters.
 async fn list(
     ListConfigsArgs { data_id, group, app, tags, containing, namespace, target }: ListConfigsArgs,
 ) -> anyhow::Result<ExitCode> {
@@ -331,6 +347,7 @@ fn comparison(lines: &[String]) -> String {
     lines.iter().map(|line| printable(line)).collect::<Vec<_>>().join("\n")
 }
 
+/// Reads a text file, or the standard input for `-`.
 fn read(file: &Path) -> anyhow::Result<String> {
     if file != Path::new("-") {
         return std::fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()));
@@ -340,13 +357,14 @@ fn read(file: &Path) -> anyhow::Result<String> {
     Ok(text)
 }
 
-/// The user, or the address if nobody had to log in.
+/// The author of a change: the user, or the client's address if the request was not authenticated.
 fn who(changed: &Value) -> String {
     let user = text(changed, "user");
     if user.is_empty() { text(changed, "address") } else { user }
 }
 
-/// Whether a version is current, or who removed it.
+/// The column `STATE` in the history of a config: `current`, or when, by whom and why the version was removed. Empty
+/// for a version that was replaced.
 fn state(version: &Value) -> String {
     let removal = &version["removed"];
     match removal["at"].as_u64() {
@@ -356,7 +374,8 @@ fn state(version: &Value) -> String {
     }
 }
 
-/// Prints versions of configs. `cells` returns the columns `last`.
+/// Prints versions of configs as a table. The common columns are followed by the headings `last`, whose values `cells`
+/// returns for each row.
 fn show(target: &ApiArgs, all: &Value, last: &[&str], cells: fn(&Value) -> Vec<String>) -> anyhow::Result<ExitCode> {
     let mut table = table(&[&["REVISION", "CHANGED", "BY", "BYTES", "FORMAT"], last].concat());
     for one in items(all) {

@@ -1,7 +1,7 @@
 //! `roster dev`: runs a test cluster on this machine, with one process per node.
 //!
-//! No node outlives this process, however it ends: each node watches its standard input and stops when that is closed. If a
-//! node ends, a message says so, and the node is not restarted. So a developer can kill one and watch the others.
+//! No node outlives this process, however it ends: each node watches its standard input and stops when that is closed.
+//! If a node ends, a message says so, and the node is not restarted. So a developer can kill one and watch the others.
 
 mod node;
 
@@ -53,16 +53,18 @@ struct DevCluster {
     starts: JoinSet<(usize, bool)>,
 }
 
+/// Runs `roster dev`: starts the nodes, and stops them on SIGINT or SIGTERM. Fails if all nodes exit before that.
 pub(super) async fn run(args: DevArgs) -> anyhow::Result<ExitCode> {
     let ports = ports(args.port, args.nodes)?;
-    let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut terminate = signal(SignalKind::terminate())?;
     let mut cluster = DevCluster::start(&args, &ports)?;
-    let lived = tokio::select! {
+    let was_signalled = tokio::select! {
         () = cluster.watch() => false,
         _ = interrupt.recv() => true,
         _ = terminate.recv() => true,
     };
-    if !lived {
+    if !was_signalled {
         bail!("no node is left");
     }
     cluster.stop().await;
@@ -86,6 +88,7 @@ fn ports(first: u16, nodes: u16) -> anyhow::Result<Vec<u16>> {
 }
 
 impl DevCluster {
+    /// Starts one node for each main port, without waiting until the nodes are ready.
     fn start(args: &DevArgs, ports: &[u16]) -> anyhow::Result<Self> {
         let addresses: Vec<String> = ports.iter().map(|port| format!("{}:{port}", Ipv4Addr::LOCALHOST)).collect();
         let peers = addresses.join(",");
@@ -115,6 +118,7 @@ impl DevCluster {
         }
     }
 
+    /// Records that a starting node has become `ready` or has timed out. Prints the addresses if it was the last one.
     fn started(&mut self, position: usize, ready: bool) {
         let node = &mut self.nodes[position];
         if matches!(node.state, DevNodeState::Starting) {
@@ -123,6 +127,7 @@ impl DevCluster {
         }
     }
 
+    /// Reports that the process of a node has exited. The node is not restarted.
     fn ended(&mut self, position: usize, status: io::Result<ExitStatus>) {
         let node = &mut self.nodes[position];
         let how = status.map_or_else(|error| error.to_string(), |status| status.to_string());
@@ -146,11 +151,16 @@ impl DevCluster {
             table.add_row([node.number.to_string(), node.address.clone(), node.state.to_string(), pid, data]);
         }
         let addresses: Vec<&str> = self.nodes.iter().map(|node| node.address.as_str()).collect();
-        let where_to = format!("clients connect to {}; Ctrl-C stops all nodes", addresses.join(","));
+        let where_to = if self.nodes.iter().all(|node| matches!(node.state, DevNodeState::Ended(_))) {
+            "no node runs".to_owned()
+        } else {
+            format!("clients connect to {}; Ctrl-C stops all nodes", addresses.join(","))
+        };
         // If standard output is closed, the nodes still run on.
         let _ = print(format_args!("{table}\n\n{where_to}"));
     }
 
+    /// Asks all nodes to stop, and kills the nodes that still run after [`STOP_TIMEOUT`].
     async fn stop(mut self) {
         say(format_args!("stopping"));
         self.starts.abort_all();

@@ -18,11 +18,11 @@ use tokio::{
 use crate::{client, dev::PORT_STEP, node_address::NodeAddress};
 
 /// How long to wait for a node to become ready. It is longer than `loading_limit`.
-const READY_TIMEOUT: Duration = Duration::from_secs(60);
+const READY_TIMEOUT: Duration = Duration::from_secs(80);
 /// Interval between readiness checks.
 const READY_POLL: Duration = Duration::from_millis(100);
 /// How long to read the output of a node after its process ended.
-const LAST_WORDS: Duration = Duration::from_secs(1);
+const OUTPUT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The state of a node.
 pub(super) enum DevNodeState {
@@ -74,16 +74,17 @@ impl DevNode {
         // An own process group, so that Ctrl-C reaches only this process. It then stops all nodes.
         command.stdout(Stdio::piped()).stderr(Stdio::piped()).process_group(0).kill_on_drop(true);
         let mut child = command.spawn().with_context(|| format!("node {number} cannot be started"))?;
-        let (input, pid) = (child.stdin.take(), child.id());
-        let words = [
-            child.stdout.take().map(|from| tokio::spawn(repeat(number, from))),
-            child.stderr.take().map(|from| tokio::spawn(repeat(number, from))),
+        let input = child.stdin.take();
+        let pid = child.id();
+        let forwarders = [
+            child.stdout.take().map(|from| tokio::spawn(forward_output(number, from))),
+            child.stderr.take().map(|from| tokio::spawn(forward_output(number, from))),
         ];
         let end = async move {
             let status = child.wait().await;
-            for word in words.into_iter().flatten() {
+            for forwarder in forwarders.into_iter().flatten() {
                 // Output that comes later is lost.
-                let _ = tokio::time::timeout(LAST_WORDS, word).await;
+                let _ = tokio::time::timeout(OUTPUT_TIMEOUT, forwarder).await;
             }
             status
         };
@@ -91,13 +92,14 @@ impl DevNode {
         Ok((node, end))
     }
 
-    /// Stops the node like SIGTERM does.
+    /// Closes the node's standard input, which makes it shut down as on SIGTERM. Does not wait for that.
     pub(super) fn ask_to_stop(&mut self) {
         self.input = None;
     }
 }
 
-/// The port for DNS, if `ROSTER_DNS` turns it on. The nodes cannot share one, so it is higher by the same step as the main port.
+/// The port for DNS, if `ROSTER_DNS` turns it on. The nodes cannot share one, so it is higher by the same step as the
+/// main port.
 fn dns_port(number: usize) -> Option<u16> {
     let first: u16 = std::env::var("ROSTER_DNS").ok()?.parse().ok()?;
     let above = PORT_STEP.checked_mul(u16::try_from(number - 1).ok()?)?;
@@ -116,7 +118,8 @@ pub(super) async fn becomes_ready(address: &str) -> bool {
     false
 }
 
-async fn repeat(number: usize, from: impl AsyncRead + Unpin) {
+/// Copies the output of a node to standard error, with the node's number before each line.
+async fn forward_output(number: usize, from: impl AsyncRead + Unpin) {
     let mut lines = BufReader::new(from).lines();
     while let Ok(Some(line)) = lines.next_line().await {
         say(format_args!("[{number}] {line}"));

@@ -1,5 +1,5 @@
-//! Accepts connections on the cluster port: only nodes that know the secret of the cluster, and have a certificate if that is
-//! needed, get to the gRPC services.
+//! Accepts connections on the cluster port: only nodes that know the secret of the cluster, and have a certificate if
+//! that is needed, get to the gRPC services.
 
 use std::{
     future::ready,
@@ -20,7 +20,7 @@ use tonic::transport::server::Connected;
 
 use crate::peer::{HANDSHAKE_TIMEOUT, HandshakeError, Peers, handshake::RemoteNode, tls::PeerStream};
 
-/// The most handshakes at the same time.
+/// The maximum number of handshakes at the same time.
 const HANDSHAKES: usize = 1_024;
 
 /// A connection to a node that has passed the handshake.
@@ -39,7 +39,8 @@ where
 {
     let limit = Arc::new(FairLimit::new(HANDSHAKES));
     let authenticate = move |accepted: io::Result<_>| {
-        let (peers, limit) = (peers.clone(), limit.clone());
+        let peers = peers.clone();
+        let limit = limit.clone();
         async move {
             match accepted {
                 Ok((socket, from)) => limit.run(source(from), peers.authenticate(socket, from)).await?.map(Ok),
@@ -51,11 +52,14 @@ where
     accepted.map(authenticate).buffer_unordered(HANDSHAKES + 1).filter_map(ready)
 }
 
+/// The source against whose limits a connection counts. All unknown addresses share one.
 fn source(address: Option<SocketAddr>) -> Source {
     address.map(|address| address.ip().into()).unwrap_or_default()
 }
 
 impl Peers {
+    /// Does the handshake on one accepted socket. Returns `None` if it fails or times out, and logs why a caller is
+    /// refused.
     async fn authenticate<S>(&self, socket: S, from: Option<SocketAddr>) -> Option<Authenticated<S>>
     where
         S: AsyncRead + AsyncWrite + Unpin,

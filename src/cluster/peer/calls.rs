@@ -1,7 +1,7 @@
 //! Dials the cluster ports of other nodes.
 //!
-//! A connection begins with the handshake, so no call needs to identify its caller. If a connection ends, the next call opens a new
-//! one.
+//! A connection begins with the handshake, so no call needs to identify its caller. If a connection ends, the next call
+//! opens a new one.
 
 use hyper::Uri;
 use hyper_util::{client::legacy::connect::HttpConnector, rt::TokioIo};
@@ -12,7 +12,7 @@ use tower::{BoxError, Service, ServiceExt, service_fn};
 use crate::peer::{
     AddressError, Peers,
     handshake::{NodeCredentials, RemoteNode},
-    link::PATIENCE,
+    link::CONNECT_TIMEOUT,
     tls::PeerStream,
 };
 
@@ -37,22 +37,24 @@ impl Peers {
     {
         let credentials = self.credentials.clone();
         let connect = service_fn(move |target| {
-            let (credentials, connector) = (credentials.clone(), connector.clone());
+            let credentials = credentials.clone();
+            let connector = connector.clone();
             async move { connect(&credentials, connector, target).await.map(|(socket, _)| socket) }
         });
         Ok(self.endpoint(address)?.connect_with_connector_lazy(connect))
     }
 }
 
-/// Opens TCP connections.
+/// A TCP connector for the cluster port, with `TCP_NODELAY` and a connect timeout.
 pub(super) fn tcp() -> HttpConnector {
     let mut connector = HttpConnector::new();
     connector.set_nodelay(true);
-    connector.set_connect_timeout(Some(PATIENCE));
+    connector.set_connect_timeout(Some(CONNECT_TIMEOUT));
     connector
 }
 
-/// Opens a connection and does the handshake. Returns who answers.
+/// Opens a connection and does the handshake, trying each authentication method on a new connection. Returns the
+/// connection and the node that answers. If all methods fail, the error is that of the first.
 pub(super) async fn connect<C, S>(
     credentials: &NodeCredentials,
     connector: C,

@@ -1,7 +1,7 @@
 //! Encodes and decodes forwarded writes and their answers.
 //!
-//! The answer contains what the client publishes now. The forwarding node stores that before it answers its own caller, so the
-//! caller can read its own write.
+//! The answer contains what the client publishes now. The forwarding node stores that before it answers its own caller,
+//! so the caller can read its own write.
 
 use std::{ops::Range, time::Duration};
 
@@ -57,6 +57,8 @@ impl ForwardError {
     }
 }
 
+/// Encodes a write for the responsible node. `valid` lasts from when this node received the write until the receiver
+/// must refuse it as too late.
 pub(super) fn encode_write(write: &Write, valid: Range<SteadyTime>) -> proto::ForwardRequest {
     let kind = match &write.what {
         WriteOperation::Register(content) => Kind::Register(encode_content(content)),
@@ -79,6 +81,8 @@ pub(super) fn encode_write(write: &Write, valid: Range<SteadyTime>) -> proto::Fo
     }
 }
 
+/// Decodes a forwarded write. Fails unless its client is an address, because writes of gRPC connections are never
+/// forwarded.
 pub(super) fn decode_write(request: proto::ForwardRequest) -> Result<Write, MessageError> {
     let client = decode_client(&request.client)?;
     if !client.is_address() {
@@ -99,7 +103,8 @@ fn decode_requester(requester: proto::Requester) -> Result<Requester, MessageErr
     Ok(Requester { address, user: requester.user.map(Into::into) })
 }
 
-/// Encodes an answer. None if a write cannot have this result.
+/// Encodes an answer. None if the protocol has no form for it, as for a full quota. The caller then tries the write
+/// itself.
 pub(super) fn encode_answer(
     result: Result<Reply, NodeError>,
     state: Option<&PublicationState>,
@@ -118,6 +123,7 @@ pub(super) fn encode_answer(
     Some(proto::ForwardAnswer { result: Some(outcome), state: state.map(encode_state) })
 }
 
+/// Decodes the responsible node's answer: the result of the write, and what the client publishes now.
 pub(super) fn decode_answer(answer: proto::ForwardAnswer) -> Result<ForwardedReply, MessageError> {
     let result = match answer.result.ok_or(MessageError::Missing("a result"))? {
         Outcome::Done(_) => Ok(Reply::Done),

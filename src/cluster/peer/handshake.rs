@@ -1,7 +1,8 @@
 //! The handshake: mutual authentication of two nodes.
 //!
-//! With certificates, the connection first becomes a TLS connection. Then both nodes send a `Hello` with random bytes, and a proof
-//! that they know the secret of the cluster. The secret itself is never sent. `proto/peer.proto` describes the steps.
+//! With certificates, the connection first becomes a TLS connection. Then both nodes send a `Hello` with random bytes,
+//! and a proof that they know the secret of the cluster. The secret itself is never sent. `proto/peer.proto` describes
+//! the steps.
 //!
 //! Promises:
 //! - A proof is only valid on its own connection, from its own side, and together with both unchanged `Hello`s.
@@ -19,9 +20,9 @@ use prost::Message;
 use ring::hmac;
 use roster_engine::membership::Cluster;
 use roster_model::{Incarnation, NodeId};
-use roster_runtime::draw_bits;
+use roster_runtime::random_bits;
 use roster_wire::{
-    peer::{MessageError, PROTOCOL_VERSION, decode_life, encode_life},
+    peer::{MessageError, PROTOCOL_VERSION, decode_incarnation, encode_incarnation},
     proto::{peer as proto, peer::handshake::Step},
 };
 use thiserror::Error;
@@ -36,7 +37,8 @@ use crate::peer::{
     tls::{PeerSocket, PeerStream, PeerTls, PeerTlsError, check_caller},
 };
 
-/// The most bytes of a step. HTTP and TLS begin with bytes that would be a greater length, so they are refused at once.
+/// The maximum number of bytes of a step. HTTP and TLS begin with bytes that would be a greater length, so they are
+/// refused at once.
 const STEP_BYTES: u16 = 4 * 1024;
 
 /// The first bytes of TLS records.
@@ -89,7 +91,7 @@ pub(crate) enum HandshakeError {
     Outlived(NodeId),
     /// The other node refuses this one, and says why.
     #[error("{0}")]
-    Told(String),
+    RefusedByPeer(String),
     /// The connection ended.
     #[error("the connection ended during the handshake: {0}")]
     Ended(io::ErrorKind),
@@ -101,9 +103,9 @@ pub(crate) enum HandshakeError {
 impl From<io::Error> for HandshakeError {
     fn from(error: io::Error) -> Self {
         match error.get_ref().and_then(|error| error.downcast_ref()) {
-            Some(rustls::Error::AlertReceived(alert)) => {
-                Self::Told(format!("the TLS connection was refused ({alert:?}); the log over there has the reason"))
-            }
+            Some(rustls::Error::AlertReceived(alert)) => Self::RefusedByPeer(format!(
+                "the TLS connection was refused ({alert:?}); the log over there has the reason"
+            )),
             Some(error) => PeerTlsError::from(error).into(),
             None => Self::Ended(error.kind()),
         }
@@ -124,7 +126,7 @@ impl HandshakeError {
 /// The node at the other end of a connection. It knows the secret of the cluster, but need not be a member.
 #[derive(Clone, Debug)]
 pub struct RemoteNode {
-    pub(super) life: Incarnation,
+    pub(super) incarnation: Incarnation,
     pub(super) address: CompactString,
     /// The bytes that have arrived on the connection, if the other node opened it.
     pub(super) received: Arc<AtomicUsize>,
@@ -161,13 +163,16 @@ struct Hellos {
 }
 
 impl Hellos {
-    /// What a side confirms with its proof.
+    /// The bytes that `side` signs as its proof. They contain the side and both `Hello`s, so a proof can be neither
+    /// reflected nor replayed.
     fn signed_by(&self, side: HandshakeSide) -> Vec<u8> {
         [&[side as u8], &(self.caller.len() as u64).to_be_bytes()[..], &self.caller, &self.listener].concat()
     }
 }
 
 impl NodeCredentials {
+    /// Derives the accepted authentication methods from the settings: the current secret, the previous secret, and,
+    /// while TLS is optional, both without TLS.
     pub(super) fn new(settings: &PeerSettings, cluster: &Cluster) -> Self {
         let secrets = || std::iter::once(&settings.secret).chain(&settings.previous_secret);
         let method = |secret: &PeerSecret, tls| AuthenticationMethod {
@@ -187,12 +192,14 @@ impl NodeCredentials {
         }
     }
 
-    /// A caller tries these in their order, each on a new connection. There is at least one.
+    /// The authentication methods, the preferred one first. A caller tries each on a new connection. There is at least
+    /// one.
     pub(super) fn methods(&self) -> &[AuthenticationMethod] {
         &self.methods
     }
 
-    /// Does the handshake on a connection that this node opened. Returns who answers, and the connection for everything else.
+    /// Does the handshake on a connection that this node opened. Returns who answers, and the connection for everything
+    /// else.
     pub(super) async fn as_caller<S>(
         &self,
         method: &AuthenticationMethod,
@@ -216,8 +223,8 @@ impl NodeCredentials {
         Ok((socket, node))
     }
 
-    /// Does the handshake on a connection that another node opened. Returns who calls, and the connection for everything else.
-    /// Tells the caller why it is refused.
+    /// Does the handshake on a connection that another node opened. Returns who calls, and the connection for
+    /// everything else. Tells the caller why it is refused.
     pub(super) async fn as_listener<S>(&self, socket: S) -> Result<(PeerStream<S>, RemoteNode), HandshakeError>
     where
         S: AsyncRead + AsyncWrite + Unpin,
@@ -240,6 +247,8 @@ impl NodeCredentials {
         }
     }
 
+    /// The listener's steps of the handshake: exchanges `Hello`s, verifies the caller's certificate and proof, and only
+    /// then sends its own proof. Returns the caller.
     async fn check_caller<S>(&self, socket: &mut PeerStream<S>) -> Result<RemoteNode, HandshakeError>
     where
         S: AsyncRead + AsyncWrite + Unpin,
@@ -250,7 +259,8 @@ impl NodeCredentials {
         let listener = self.hello()?;
         send(socket, Step::Hello(listener.clone())).await?;
         let hellos = Hellos { caller, listener };
-        let (proof, is_tls) = (receive_proof(socket).await?, matches!(socket, Either::Right(_)));
+        let proof = receive_proof(socket).await?;
+        let is_tls = matches!(socket, Either::Right(_));
         let mut methods = self.methods.iter().filter(|method| method.tls.is_some() == is_tls);
         let method = methods.find(|method| method.verify(HandshakeSide::Caller, &hellos, &proof).is_ok());
         send(socket, Step::Proof(method.ok_or(HandshakeError::Secret)?.prove(HandshakeSide::Listener, &hellos)))
@@ -263,14 +273,17 @@ impl NodeCredentials {
         let hello = proto::Hello {
             version: PROTOCOL_VERSION,
             cluster: self.cluster.as_str().into(),
-            challenge: draw_bits()?.to_be_bytes().to_vec().into(),
+            challenge: random_bits()?.to_be_bytes().to_vec().into(),
             address: self.address.as_str().into(),
-            life: Some(encode_life(self.this)),
+            incarnation: Some(encode_incarnation(self.this)),
         };
         Ok(hello.encode_to_vec().into())
     }
 
-    /// Checks the `Hello` of another node. Starts with the version: the other fields may mean something else in another version.
+    /// Decodes another node's `Hello`, and returns who it claims to be; its proof is checked later. Fails for another
+    /// protocol version or cluster, for this node's own id, and always if this node is `unprotected`.
+    ///
+    /// The version comes first, because the other fields may mean something else in another version.
     fn check(&self, hello: &Bytes) -> Result<RemoteNode, HandshakeError> {
         if self.unprotected {
             return Err(HandshakeError::Unprotected);
@@ -282,25 +295,27 @@ impl NodeCredentials {
         if hello.cluster != self.cluster {
             return Err(HandshakeError::Cluster { ours: self.cluster.clone(), theirs: hello.cluster });
         }
-        let life = decode_life(hello.life)?;
-        if life.node == self.this.node {
-            return Err(HandshakeError::OwnId(life.node));
+        let incarnation = decode_incarnation(hello.incarnation)?;
+        if incarnation.node == self.this.node {
+            return Err(HandshakeError::OwnId(incarnation.node));
         }
-        Ok(RemoteNode { life, address: hello.address.into(), received: Arc::default() })
+        Ok(RemoteNode { incarnation, address: hello.address.into(), received: Arc::default() })
     }
 }
 
 impl AuthenticationMethod {
+    /// Computes the HMAC by which `side` proves that it knows the cluster secret.
     fn prove(&self, side: HandshakeSide, hellos: &Hellos) -> Bytes {
         Bytes::copy_from_slice(hmac::sign(&self.key, &hellos.signed_by(side)).as_ref())
     }
 
-    /// Checks the proof of the other side. Takes the same time for all wrong ones.
+    /// Checks that `side` has made `proof` with the cluster secret. The comparison takes constant time.
     fn verify(&self, side: HandshakeSide, hellos: &Hellos, proof: &[u8]) -> Result<(), HandshakeError> {
         hmac::verify(&self.key, &hellos.signed_by(side), proof).map_err(|_| HandshakeError::Secret)
     }
 }
 
+/// Wraps a socket, so that it fails when it is idle for too long, and its first byte can be peeked at.
 fn peer_socket<S: AsyncRead + AsyncWrite>(socket: S) -> PeerSocket<S> {
     let mut socket = TimeoutStream::new(socket);
     socket.set_read_timeout(Some(IDLE_TIMEOUT));
@@ -310,6 +325,7 @@ fn peer_socket<S: AsyncRead + AsyncWrite>(socket: S) -> PeerSocket<S> {
     BufReader::with_capacity(1, Box::pin(socket))
 }
 
+/// Writes one step of the handshake, preceded by its length in two bytes.
 async fn send(socket: &mut (impl AsyncWrite + Unpin), step: Step) -> Result<(), HandshakeError> {
     let step = proto::Handshake { step: Some(step) }.encode_to_vec();
     let length = u16::try_from(step.len()).ok().filter(|length| *length <= STEP_BYTES);
@@ -318,6 +334,7 @@ async fn send(socket: &mut (impl AsyncWrite + Unpin), step: Step) -> Result<(), 
     Ok(socket.flush().await?)
 }
 
+/// Reads one step of the handshake. A refusal by the other node becomes an error, and so does unexpected TLS.
 async fn receive(socket: &mut (impl AsyncRead + Unpin)) -> Result<Step, HandshakeError> {
     let length = socket.read_u16().await?;
     if TLS_RECORDS.contains(&(length >> 8)) {
@@ -331,7 +348,7 @@ async fn receive(socket: &mut (impl AsyncRead + Unpin)) -> Result<Step, Handshak
     let step = proto::Handshake::decode(&*step).ok().and_then(|handshake| handshake.step);
     match step.ok_or(MessageError::Missing("a step of the handshake"))? {
         // It goes into the log, and the other side may be anybody.
-        Step::Refusal(why) => Err(HandshakeError::Told(why.replace(char::is_control, " "))),
+        Step::Refusal(why) => Err(HandshakeError::RefusedByPeer(why.replace(char::is_control, " "))),
         step => Ok(step),
     }
 }

@@ -22,7 +22,7 @@ async fn shake(
     let (mut one, mut two) = duplex(10_000);
     let (greeted, welcomed) =
         tokio::join!(caller.as_caller(&caller.methods[0], &mut one), listener.as_listener(&mut two));
-    let of = |(_, node): (_, RemoteNode)| (node.life, node.address);
+    let of = |(_, node): (_, RemoteNode)| (node.incarnation, node.address);
     [greeted.map(of), welcomed.map(of)]
 }
 
@@ -45,7 +45,7 @@ async fn both_nodes_learn_why_they_do_not_match() {
         (credentials(1, "b", "s"), cluster),
         (credentials(2, "a", "s"), HandshakeError::OwnId(NodeId(2))),
     ] {
-        let told = HandshakeError::Told(expected.to_string());
+        let told = HandshakeError::RefusedByPeer(expected.to_string());
         assert_eq!(shake(&caller, &listener).await, [Err(told), Err(expected)]);
     }
     let without = credentials(2, "a", "");
@@ -55,7 +55,7 @@ async fn both_nodes_learn_why_they_do_not_match() {
 #[tokio::test]
 async fn a_node_that_cannot_recognize_others_refuses_them() {
     let unprotected = NodeCredentials { unprotected: true, ..credentials(2, "a", "") };
-    let told = HandshakeError::Told(HandshakeError::Unprotected.to_string());
+    let told = HandshakeError::RefusedByPeer(HandshakeError::Unprotected.to_string());
     assert_eq!(shake(&credentials(1, "a", ""), &unprotected).await, [Err(told), Err(HandshakeError::Unprotected)]);
     let hello = credentials(1, "a", "").hello().expect("random numbers");
     assert_eq!(unprotected.check(&hello).map(|_| ()), Err(HandshakeError::Unprotected), "also when it calls");
@@ -70,7 +70,7 @@ fn a_hello_of_another_version_or_without_a_life_is_refused() {
         refusal(proto::Hello { version: 1, cluster: "b".into(), ..hello.clone() }),
         Err(HandshakeError::Version(1))
     );
-    assert!(matches!(refusal(proto::Hello { life: None, ..hello }), Err(HandshakeError::Illegible(_))));
+    assert!(matches!(refusal(proto::Hello { incarnation: None, ..hello }), Err(HandshakeError::Illegible(_))));
 }
 
 #[test]
@@ -97,8 +97,8 @@ fn a_proof_is_only_valid_for_its_side_and_both_unchanged_hellos() {
         |hello| hello.cluster.push('b'),
         |hello| hello.challenge = vec![7; 16].into(),
         |hello| hello.address.push('0'),
-        |hello| hello.life.as_mut().and_then(|life| life.node.as_mut()).expect("a node").low += 1,
-        |hello| hello.life.as_mut().expect("a life").since += 1,
+        |hello| hello.incarnation.as_mut().and_then(|incarnation| incarnation.node.as_mut()).expect("a node").low += 1,
+        |hello| hello.incarnation.as_mut().expect("an incarnation").since += 1,
     ];
     for change in changes {
         let changed = |hello: &Bytes| {
@@ -151,7 +151,7 @@ async fn a_caller_without_the_secret_gets_no_proof() {
     };
     let listener = credentials(2, "a", "s");
     let (answer, welcomed) = tokio::join!(guesser, listener.as_listener(&mut two));
-    assert!(matches!(answer, Err(HandshakeError::Told(_))), "{answer:?}");
+    assert!(matches!(answer, Err(HandshakeError::RefusedByPeer(_))), "{answer:?}");
     assert_eq!(welcomed.map(|_| ()), Err(HandshakeError::Secret));
 }
 
@@ -178,7 +178,7 @@ async fn other_protocols_are_refused_at_once() {
 async fn a_refusal_is_one_line() {
     let (mut one, mut two) = duplex(10_000);
     send(&mut one, Step::Refusal("no\n2026 ERROR".into())).await.expect("sent");
-    assert_eq!(receive(&mut two).await, Err(HandshakeError::Told("no 2026 ERROR".into())));
+    assert_eq!(receive(&mut two).await, Err(HandshakeError::RefusedByPeer("no 2026 ERROR".into())));
 }
 
 #[test]

@@ -32,8 +32,9 @@ use crate::peer::{
     outgoing::{Queue, queue},
 };
 
-/// How long opening a TCP connection may take. After this time the node also stops waiting for a stream that is not open yet.
-pub(super) const PATIENCE: Duration = Duration::from_secs(2);
+/// How long opening a TCP connection may take. After this time the node also stops waiting for a stream that is not
+/// open yet.
+pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Pause before the first retry. It doubles up to the longest, and starts anew after a stream that lasted.
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const LONGEST_PAUSE: Duration = Duration::from_secs(2);
@@ -44,7 +45,7 @@ pub(super) type PeerChannelClient = PeerClient<Channel>;
 /// Why there is no stream to a member. The texts follow the word "member" in the log.
 #[derive(Debug, Error)]
 pub(super) enum LinkError {
-    /// `vacant`: nothing listens there.
+    /// No connection could be opened. `vacant` is true if nothing listens at the address.
     #[error("cannot be reached: {text}")]
     Unreachable { text: String, vacant: bool },
     #[error("does not answer in time")]
@@ -69,7 +70,7 @@ pub(super) enum LinkError {
 impl From<BoxError> for LinkError {
     fn from(error: BoxError) -> Self {
         match error.downcast_ref::<HandshakeError>() {
-            Some(HandshakeError::Told(why)) => Self::Refuses(why.clone()),
+            Some(HandshakeError::RefusedByPeer(why)) => Self::Refuses(why.clone()),
             Some(HandshakeError::Ended(_)) | None => {
                 // The text of a transport error says nothing. The reason is the last error of the chain.
                 let causes = iter::successors(Some(&*error as &(dyn Error + 'static)), |&error| error.source());
@@ -124,7 +125,8 @@ impl Drop for DownOnDrop<'_> {
 
 impl PeerLink {
     pub(super) fn new(address: CompactString, endpoint: Endpoint) -> Self {
-        let (known, up) = (Mutex::default(), Mutex::default());
+        let known = Mutex::default();
+        let up = Mutex::default();
         Self {
             address,
             endpoint,
@@ -142,6 +144,7 @@ impl PeerLink {
         self.gauge(f64::NAN);
     }
 
+    /// Sets the metric of this link: 1 if it is up, 0 if it is down, and NaN if the member was removed.
     fn gauge(&self, up: f64) {
         ::metrics::gauge!(names::PEER_LINK, "peer" => self.address.to_string()).set(up);
     }
@@ -156,17 +159,18 @@ impl PeerLink {
         self.address == address || self.known().is_some_and(|known| known.node == node)
     }
 
-    /// The node at the other end of the stream.
+    /// The incarnation of the node at the other end of the stream. `None` while no stream is open.
     pub(super) fn peer(&self) -> Option<Incarnation> {
         self.up.lock().as_ref().map(|up| up.peer)
     }
 
-    /// A client of this node, if there is a stream to it.
+    /// A gRPC client on this link's connection. `None` unless the stream is open and leads to the node `to`.
     pub(super) fn client(&self, to: NodeId) -> Option<PeerChannelClient> {
         self.up.lock().as_ref().filter(|up| up.peer.node == to).map(|up| up.client.clone())
     }
 
-    /// Calls `act` with the queue to this node, if there is a stream to it.
+    /// Calls `act` with the queue of outgoing messages. Returns `None` unless the stream is open and leads to the node
+    /// `to`.
     pub(super) fn with_queue<T>(&self, to: NodeId, act: impl FnOnce(&Queue) -> T) -> Option<T> {
         self.up.lock().as_ref().filter(|up| up.peer.node == to).map(|up| act(&up.queue))
     }
@@ -178,7 +182,8 @@ impl PeerLink {
         }
     }
 
-    /// Connects and keeps the stream. Never returns. If the future is dropped, the node is not told that the stream ended.
+    /// Keeps a stream to the member open: dials, reports each success and failure to the engine, and retries with
+    /// backoff. Never returns. If the future is dropped, the engine is not told that the stream ended.
     pub(super) async fn run<D, F>(&self, core: &dyn Core, dial: D)
     where
         D: Fn() -> F,
@@ -189,17 +194,18 @@ impl PeerLink {
         loop {
             let began = Instant::now();
             let mut dialing = pin!(timeout(HANDSHAKE_TIMEOUT, dial()));
-            let dialed = match timeout(PATIENCE, &mut dialing).await {
+            let dialed = match timeout(CONNECT_TIMEOUT, &mut dialing).await {
                 Ok(dialed) => dialed,
                 Err(_) => {
-                    // The member may be paused, or the link slow. A new attempt would be just as slow, so this one goes on.
+                    // The member may be paused, or the link slow. A new attempt would be just as slow, so this one goes
+                    // on.
                     feed_node(core, Input::Unlinked { address: self.address.clone(), vacant: false });
                     dialing.await
                 }
             };
             let was_open = matches!(dialed, Ok(Ok(_)));
             let error = match dialed {
-                Ok(Ok((peer, client))) => self.hold(core, peer, client).await,
+                Ok(Ok((peer, client))) => self.run_stream(core, peer, client).await,
                 Ok(Err(error)) => error,
                 Err(_) => LinkError::Silent,
             };
@@ -210,7 +216,7 @@ impl PeerLink {
             if self.logged.is_new(&error.to_string()) {
                 tracing::warn!(peer = %self.address, "member {error}");
             }
-            if began.elapsed() > PATIENCE + LONGEST_PAUSE && was_open {
+            if began.elapsed() > CONNECT_TIMEOUT + LONGEST_PAUSE && was_open {
                 self.logged.forget();
                 pause = FIRST_PAUSE;
             }
@@ -220,10 +226,11 @@ impl PeerLink {
         }
     }
 
-    /// Keeps a stream until it ends. Returns why.
-    async fn hold(&self, core: &dyn Core, peer: Incarnation, mut client: PeerChannelClient) -> LinkError {
-        let cut = CancellationToken::new();
-        let (queue, outgoing) = queue(cut.clone());
+    /// Marks the link as up, tells the engine, and sends queued messages to the member until the stream ends. Returns
+    /// why it ended.
+    async fn run_stream(&self, core: &dyn Core, peer: Incarnation, mut client: PeerChannelClient) -> LinkError {
+        let cancel = CancellationToken::new();
+        let (queue, outgoing) = queue(cancel.clone());
         *self.known.lock() = Some(peer);
         *self.refusal.lock() = None;
         // Before `Input::Linked`, because the node may answer it with messages.
@@ -233,7 +240,7 @@ impl PeerLink {
         feed_node(core, Input::Linked { address: self.address.clone(), peer });
         tracing::info!(peer = %self.address, id = %peer.node, "connected to a member");
         tokio::select! {
-            () = cut.cancelled() => LinkError::TooSlow,
+            () = cancel.cancelled() => LinkError::TooSlow,
             ended = client.link(outgoing) => match ended {
                 Ok(_) => LinkError::Ended,
                 Err(status) => status.into(),
@@ -242,14 +249,14 @@ impl PeerLink {
     }
 }
 
-/// Gives the node an input that it never refuses.
+/// Passes news about members or links to the engine. The engine never refuses these, so an error is only logged.
 pub(super) fn feed_node(core: &dyn Core, input: Input) {
     if let Err(rejection) = core.handle(input) {
         tracing::error!(%rejection, "the node refused information about its members");
     }
 }
 
-/// Creates an endpoint for `host:port`.
+/// Builds the gRPC endpoint for `host:port`, with the keepalive and flow control of cluster traffic. Does not connect.
 pub(super) fn endpoint(target: &str) -> Result<Endpoint, tonic::transport::Error> {
     Ok(Endpoint::from_shared(format!("http://{target}"))?
         .connect_timeout(HANDSHAKE_TIMEOUT)

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use parking_lot::Mutex;
 
-/// The most different messages that are remembered.
+/// The maximum number of different messages that are remembered.
 const LOGGED: usize = 64;
 
 /// The messages that were logged.
@@ -12,7 +12,8 @@ const LOGGED: usize = 64;
 pub(super) struct LoggedOnce(Mutex<BTreeSet<String>>);
 
 impl LoggedOnce {
-    /// Whether this message was not logged yet. Once enough different ones were logged, false until [`Self::forget`] is called.
+    /// Remembers a message, and returns true if the caller should log it because it is new. After [`LOGGED`] different
+    /// messages it returns false for all, until [`Self::forget`].
     pub(super) fn is_new(&self, what: &str) -> bool {
         let mut logged = self.0.lock();
         logged.len() < LOGGED && logged.insert(what.to_owned())

@@ -1,14 +1,15 @@
 //! Streams between the nodes of a cluster. Each node opens one to each other member, and sends its messages on it.
 //!
-//! This module connects the members, checks who calls, and queues messages. The node (`engine/node/`) decides what is sent, and repeats
-//! what was not acknowledged.
+//! This module connects the members, checks who calls, and queues messages. The node (`engine/node/`) decides what is
+//! sent, and repeats what was not acknowledged.
 //!
 //! Promises:
 //! - The messages of a stream arrive in order. If one is lost, the stream ends.
-//! - The node gets `Input::Linked` before the first message is sent to a member, and `Input::Unlinked` after the stream ended.
-//!   It gets no `Unlinked` for a member that was removed.
+//! - The node gets `Input::Linked` before the first message is sent to a member, and `Input::Unlinked` after the stream
+//!   ended. It gets no `Unlinked` for a member that was removed.
 //! - Messages that wait for a slow member take a bounded amount of memory.
-//! - A node with another cluster name, protocol version or secret is refused, with the reason. The secret is never sent.
+//! - A node with another cluster name, protocol version or secret is refused, with the reason. The secret is never
+//!   sent.
 //! - With certificates, all connections use TLS, and nodes without a certificate for nodes are refused.
 
 mod authentication;
@@ -42,7 +43,7 @@ pub(crate) use service::serve_on;
 pub use service::{invalid_message, serve};
 pub use tls::PeerTls;
 
-/// The most bytes of a message between nodes.
+/// The maximum number of bytes of a message between nodes.
 pub const MESSAGE_BYTES: usize = 64 * 1024 * 1024;
 /// How long a forwarded write may take, unless the caller sets another time.
 pub const FORWARD_DEADLINE: Duration = Duration::from_millis(1_500);
@@ -56,8 +57,9 @@ const PING_TIMEOUT: Duration = Duration::from_secs(3_600);
 /// How long a new connection may take until it can be used. With TLS that is five round trips.
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The most bytes in flight on a stream, and on a connection. On a slow link they fill its queue, and the heartbeats of all
-/// connections wait behind them. Small windows also make the receiver answer often, so the sender sees the progress (decision 59).
+/// The maximum number of bytes in flight on a stream, and on a connection. On a slow link they fill its queue, and the
+/// heartbeats of all connections wait behind them. Small windows also make the receiver answer often, so the sender
+/// sees the progress (decision 59).
 const STREAM_WINDOW: u32 = 64 * 1024;
 const TRANSPORT_WINDOW: u32 = 2 * STREAM_WINDOW;
 
@@ -80,8 +82,8 @@ pub struct PeerSettings {
     pub members: Vec<CompactString>,
     /// Distance between the main port and the cluster port of each node.
     pub offset: u16,
-    /// Where nodes are dialled instead of at their own addresses, for example through a proxy. Maps a main address or a node id
-    /// to `host:port`.
+    /// Where nodes are dialled instead of at their own addresses, for example through a proxy. Maps a main address or a
+    /// node id to `host:port`.
     pub routes: BTreeMap<String, String>,
 }
 
@@ -107,7 +109,7 @@ pub trait Core: Send + Sync + 'static {
     fn handle(&self, input: Input) -> Result<Reply, NodeError>;
     /// The members, as the node sees them.
     fn cluster(&self) -> Arc<Cluster>;
-    /// The steady time of the node.
+    /// The current time of the steady clock: a monotonic clock whose start all nodes share.
     fn steady_time(&self) -> SteadyTime;
 }
 

@@ -22,10 +22,11 @@ use tokio_util::sync::CancellationToken;
 
 use crate::peer::MESSAGE_BYTES;
 
-/// The most messages in the queue. On a slow link, the heartbeats of several minutes may wait behind one large batch.
-const MESSAGES: usize = 1_024;
+/// The maximum number of messages in the queue. On a slow link, the heartbeats of several minutes may wait behind one
+/// large batch.
+const MAX_MESSAGES: usize = 1_024;
 /// Approximate limit of the bytes in the queue. An empty queue takes a message of any size.
-const BYTES: usize = 2 * MESSAGE_BYTES;
+const MAX_BYTES: usize = 2 * MESSAGE_BYTES;
 
 /// The end of the queue where messages are added.
 pub(super) struct Queue {
@@ -57,7 +58,7 @@ pub(super) enum DropReason {
 
 /// Creates a queue. Cancelling `cut` ends the stream. The queue cancels it itself when it is full.
 pub(super) fn queue(cut: CancellationToken) -> (Queue, OutgoingStream) {
-    let (sender, receiver) = mpsc::channel(MESSAGES);
+    let (sender, receiver) = mpsc::channel(MAX_MESSAGES);
     let bytes = Arc::<AtomicUsize>::default();
     (
         Queue { messages: sender, bytes: bytes.clone(), cut: cut.clone() },
@@ -66,13 +67,15 @@ pub(super) fn queue(cut: CancellationToken) -> (Queue, OutgoingStream) {
 }
 
 impl Queue {
+    /// Queues a message without waiting. If the queue is full, the stream is ended, so that the receiver notices the
+    /// loss.
     pub(super) fn offer(&self, message: Message) -> Result<(), DropReason> {
         if self.cut.is_cancelled() {
             return Err(DropReason::Ended);
         }
         let weight = weight(&message);
         let waiting = self.bytes.fetch_add(weight, Relaxed);
-        let offered = if waiting > 0 && waiting + weight > BYTES {
+        let offered = if waiting > 0 && waiting + weight > MAX_BYTES {
             Err(DropReason::Full)
         } else {
             self.messages.try_send(QueuedMessages { message, weight }).map_err(|error| match error {
@@ -134,6 +137,7 @@ fn weight(message: &Message) -> usize {
         }
 }
 
+/// Estimates the encoded size of a publication in bytes, from its instances and their metadata.
 fn weight_of_state(state: &PublicationState) -> usize {
     const STATE: usize = 128;
     let instances = state.publication.iter().flat_map(|publication| publication.content.instances());
@@ -155,7 +159,7 @@ mod tests {
     async fn a_full_queue_ends_the_stream() {
         let cut = CancellationToken::new();
         let (queue, mut outgoing) = queue(cut.clone());
-        for number in 0..MESSAGES as u64 {
+        for number in 0..MAX_MESSAGES as u64 {
             assert_eq!(queue.offer(taken(number)), Ok(()));
         }
         assert_eq!(outgoing.next().await, Some(encode(&taken(0))));
@@ -168,7 +172,7 @@ mod tests {
 
     #[tokio::test]
     async fn an_empty_queue_takes_a_message_of_any_size() {
-        let huge = Message::Compared { number: 1, differ: vec![0; BYTES + 1] };
+        let huge = Message::Compared { number: 1, differ: vec![0; MAX_BYTES + 1] };
         let (queue, mut outgoing) = queue(CancellationToken::new());
         assert_eq!(queue.offer(huge.clone()), Ok(()));
         assert_eq!(queue.offer(taken(1)), Err(DropReason::Full));

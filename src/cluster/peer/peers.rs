@@ -60,7 +60,7 @@ type PeerLinks = Arc<[Arc<PeerLink>]>;
 impl Peers {
     /// Creates links to the members in the settings. Does not connect yet.
     pub fn new(core: Arc<dyn Core>, settings: &PeerSettings) -> Result<Arc<Self>, AddressError> {
-        let routes = settings.routes.iter().map(|(node, target)| Ok((node.clone(), legal(target)?)));
+        let routes = settings.routes.iter().map(|(node, target)| Ok((node.clone(), parse_endpoint(target)?)));
         let by_address = routes.collect::<Result<BTreeMap<_, _>, _>>()?;
         let by_id = by_address.iter().filter_map(|(node, target)| Some((node.parse().ok()?, target.clone())));
         let peers = Self {
@@ -77,8 +77,8 @@ impl Peers {
         Ok(Arc::new(peers))
     }
 
-    /// Replaces the list of the other members. Tells the node, connects to new members and disconnects removed ones. Ignores the
-    /// address of this node. If an address is illegal, nothing changes.
+    /// Replaces the list of the other members. Tells the node, connects to new members and disconnects removed ones.
+    /// Ignores the address of this node. If an address is illegal, nothing changes.
     pub fn set_members(&self, members: &[CompactString]) -> Result<(), AddressError> {
         let _changing = self.changing.lock();
         let links = self.links_to(members)?;
@@ -92,7 +92,8 @@ impl Peers {
         Ok(())
     }
 
-    /// Links to these members. Links that exist already are reused.
+    /// Builds the list of links for these addresses, without this node and without duplicates. Reuses existing links,
+    /// and neither connects nor stores the list. Fails for an illegal address.
     fn links_to(&self, members: &[CompactString]) -> Result<PeerLinks, AddressError> {
         let own = self.core.cluster().address.clone();
         let others: BTreeSet<&CompactString> = members.iter().filter(|address| **address != own).collect();
@@ -107,13 +108,15 @@ impl Peers {
         others.into_iter().map(link).collect()
     }
 
-    /// The cluster port of a member, by its main address.
+    /// Where to dial the member with this main address: the route configured for that address, or else its cluster
+    /// port. Unlike [`Self::endpoint`], it ignores routes by node id.
     pub(super) fn endpoint_of(&self, address: &str) -> Result<Endpoint, AddressError> {
         let above = cluster_port(address, self.offset)?;
-        self.by_address.get(address).cloned().map_or_else(|| legal(&above), Ok)
+        self.by_address.get(address).cloned().map_or_else(|| parse_endpoint(&above), Ok)
     }
 
-    /// Where to dial a member. If there is an override for the id of the node, it wins, because the node may have moved.
+    /// Where to dial a member. If there is an override for the id of the node, it wins, because the node may have
+    /// moved.
     pub(super) fn endpoint(&self, address: &str) -> Result<Endpoint, AddressError> {
         let routed = self.known_at(address).and_then(|node| self.by_id.get(&node).cloned());
         routed.map_or_else(|| self.endpoint_of(address), Ok)
@@ -129,12 +132,14 @@ impl Peers {
         self.links.borrow().clone()
     }
 
-    /// The members whose handshake with this node fails: the main address, and the reason as a text that follows the address.
+    /// The members whose handshake with this node fails: the main address, and the reason as a text that follows the
+    /// address.
     pub fn failed_handshakes(&self) -> Vec<(CompactString, String)> {
         self.links().iter().filter_map(|link| Some((link.address.clone(), link.refusal.lock().clone()?))).collect()
     }
 
-    /// Notes at which addresses a node of another Raft group answers. No member runs there, so a starting node does not wait for one.
+    /// Notes at which addresses a node of another Raft group answers. No member runs there, so a starting node does not
+    /// wait for one.
     pub(crate) fn set_foreign(&self, addresses: &BTreeSet<CompactString>) {
         for link in self.links().iter() {
             link.is_foreign.store(addresses.contains(&link.address), Relaxed);
@@ -156,17 +161,23 @@ impl Peers {
                 let links = changes.borrow_and_update().clone();
                 let among = |one: &Arc<PeerLink>| links.iter().any(|link| Arc::ptr_eq(link, one));
                 let gone: Vec<_> = kept.extract_if(.., |(link, _)| !among(link)).collect();
-                gone.iter().for_each(|(_, task)| task.abort());
-                // A new link to the same address may start only after the old one has ended. Otherwise the node would see their
-                // events mixed.
-                while gone.iter().any(|(_, task)| !task.is_finished()) {
-                    let ended = tasks.join_next().await;
-                    ended.into_iter().for_each(propagate_panic);
+                for (_, task) in &gone {
+                    task.abort();
                 }
-                gone.iter().for_each(|(link, _)| link.forget());
+                // A new link to the same address may start only after the old one has ended. Otherwise the node would
+                // see their events mixed.
+                while gone.iter().any(|(_, task)| !task.is_finished()) {
+                    if let Some(ended) = tasks.join_next().await {
+                        propagate_panic(ended);
+                    }
+                }
+                for (link, _) in &gone {
+                    link.forget();
+                }
                 for link in links.iter() {
                     if !kept.iter().any(|(one, _)| Arc::ptr_eq(one, link)) {
-                        let (peers, dialled) = (self.clone(), link.clone());
+                        let peers = self.clone();
+                        let dialled = link.clone();
                         let task = async move { dialled.run(&*peers.core, || peers.open(&dialled)).await };
                         kept.push((link.clone(), tasks.spawn(task)));
                     }
@@ -182,7 +193,8 @@ impl Peers {
         })
     }
 
-    /// Queues a message for a node, or drops it if that is not possible. The node repeats important messages. Never blocks.
+    /// Queues a message for a node, or drops it if that is not possible. The node repeats important messages. Never
+    /// blocks.
     pub fn deliver(&self, to: NodeId, message: Message) {
         let mut message = Some(message);
         let offer =
@@ -194,7 +206,9 @@ impl Peers {
         }
     }
 
-    /// Forwards a write to the node that is responsible for the client.
+    /// Forwards a write to `to`, the node that is responsible for the client, and waits up to `deadline`, without
+    /// retrying. If that node's registry refuses the write, the refusal is inside the `Ok`. [`ForwardError`] tells
+    /// whether an unanswered write may have happened.
     pub async fn forward(&self, to: NodeId, write: &Write, deadline: Duration) -> Result<ForwardedReply, ForwardError> {
         let answered = self.call(to, write, deadline).await;
         let result = match &answered {
@@ -206,10 +220,13 @@ impl Peers {
         answered
     }
 
+    /// Sends a forwarded write to the node `to`, and waits up to `deadline` for the answer. The request expires earlier
+    /// than that, so that it is not applied after this node has given up.
     async fn call(&self, to: NodeId, write: &Write, deadline: Duration) -> Result<ForwardedReply, ForwardError> {
         let found = self.links().iter().find_map(|link| link.client(to));
         let mut client = found.ok_or(ForwardError::NotLinked(to))?;
-        // After the deadline this node does the write itself, and the client goes on. The last third is for the skew of clocks.
+        // After the deadline this node does the write itself, and the client goes on. The last third is for the skew of
+        // clocks.
         let now = self.core.steady_time();
         let mut request = Request::new(encode_write(write, now..now + deadline.as_millis() as u64 * 2 / 3));
         // The other node then does not work on writes whose caller has given up.
@@ -223,20 +240,23 @@ impl Peers {
     }
 
     /// To be called when a member connects to this node. If there is no stream to it, it is dialled at once.
-    pub(super) fn called(&self, address: &str, life: Incarnation) {
-        self.links().iter().filter(|link| link.is_to(address, life.node)).for_each(|link| link.called());
+    pub(super) fn called(&self, address: &str, incarnation: Incarnation) {
+        for link in self.links().iter().filter(|link| link.is_to(address, incarnation.node)) {
+            link.called();
+        }
     }
 
-    /// Checks that a node is a member now.
+    /// Fails with `Stranger` unless the id or the address of `other` is that of a current member.
     pub(super) fn check_member(&self, other: &RemoteNode) -> Result<(), HandshakeError> {
-        let id = other.life.node;
+        let id = other.incarnation.node;
         if self.core.cluster().peer(id).is_some() || self.links().iter().any(|link| link.is_to(&other.address, id)) {
             return Ok(());
         }
         Err(HandshakeError::Stranger { id, address: other.address.to_string() })
     }
 
-    /// Connects to a member and checks who answers.
+    /// Connects to a member, does the handshake, and asks whether it accepts this node as a member. Returns who
+    /// answered, and a client that never reconnects. Fails if another link already has a stream to that node.
     async fn open(&self, link: &PeerLink) -> Result<(Incarnation, PeerChannelClient), LinkError> {
         let cluster = self.core.cluster();
         let known = link.known().map(|known| known.node);
@@ -247,7 +267,7 @@ impl Peers {
         let moved = moved.and_then(|address| endpoint(&cluster_port(address, self.offset).ok()?).ok());
         let endpoint = by_id.or(moved).unwrap_or_else(|| link.endpoint.clone());
         let (socket, answering) = connect(&self.credentials, tcp(), endpoint.uri().clone()).await?;
-        let peer = answering.life;
+        let peer = answering.incarnation;
         // The channel never reconnects, because another node may answer then.
         let mut socket = Some(socket);
         let once =
@@ -264,11 +284,13 @@ impl Peers {
     }
 }
 
-fn legal(target: &str) -> Result<Endpoint, AddressError> {
+/// Parses `host:port` into a gRPC endpoint. The error names the invalid address.
+fn parse_endpoint(target: &str) -> Result<Endpoint, AddressError> {
     endpoint(target).map_err(|_| AddressError(target.to_owned()))
 }
 
-/// The cluster port of the member with this main address.
+/// Turns a main address `host:port` into the address of the cluster port, `host:(port + offset)`. Fails if the address
+/// is malformed or the port overflows.
 fn cluster_port(address: &str, offset: u16) -> Result<String, AddressError> {
     let above = || {
         let (host, port) = address.rsplit_once(':')?;

@@ -39,7 +39,7 @@ use crate::peer::{
     outgoing::dropped,
 };
 
-/// The most calls at the same time on one connection: the stream and forwarded writes.
+/// The maximum number of calls at the same time on one connection: the stream and forwarded writes.
 const CALLS: u32 = 1_024;
 /// A member is alive if so many bytes of an unfinished message arrive in this interval. Pings alone are fewer.
 const PROGRESS_BYTES: usize = 512;
@@ -131,14 +131,17 @@ struct PeerService {
 
 #[tonic::async_trait]
 impl Peer for PeerService {
+    /// Lets a caller find out whether this node accepts it as a member. [`MemberGate`] has already made that check.
     async fn authorize(&self, _: Request<proto::AuthorizeRequest>) -> Result<Response<proto::AuthorizeAnswer>, Status> {
         Ok(Response::new(proto::AuthorizeAnswer {}))
     }
 
+    /// Reads a member's stream and passes its messages to the engine, until the stream ends or is replaced, the member
+    /// is removed, or this node stops. While a long message arrives, reports that the member is alive.
     async fn link(&self, request: Request<Streaming<proto::Frame>>) -> Result<Response<proto::LinkEnd>, Status> {
         let caller = caller(&request).clone();
-        let stream = self.streams.begin(caller.life).map_err(|refusal| refusal.status())?;
-        self.peers.called(&caller.address, caller.life);
+        let stream = self.streams.begin(caller.incarnation).map_err(|refusal| refusal.status())?;
+        self.peers.called(&caller.address, caller.incarnation);
         let mut changes = self.peers.changes();
         // The caller may have been removed since the gate accepted it.
         changes.mark_changed();
@@ -159,7 +162,7 @@ impl Peer for PeerService {
                 frame = frames.message() => frame?,
                 _ = checks.tick() => {
                     if caller.received.swap(0, Relaxed) >= PROGRESS_BYTES {
-                        let input = Input::Receiving { address: caller.address.clone(), from: caller.life };
+                        let input = Input::Receiving { address: caller.address.clone(), from: caller.incarnation };
                         feed_node(&*self.peers.core, input);
                     }
                     continue;
@@ -171,6 +174,8 @@ impl Peer for PeerService {
         }
     }
 
+    /// Applies a write that another node has forwarded, and answers with its result and the client's current
+    /// publication.
     async fn forward(&self, request: Request<proto::ForwardRequest>) -> Result<Response<proto::ForwardAnswer>, Status> {
         let request = request.into_inner();
         let valid = SteadyTime(request.received)..SteadyTime(request.expires);
@@ -191,7 +196,7 @@ impl Peer for PeerService {
 }
 
 impl PeerService {
-    /// Gives a message to the node. Skips it if it cannot be decoded, and goes on with the next.
+    /// Decodes a member's message and passes it to the engine. A message that cannot be decoded is logged and dropped.
     fn take(&self, caller: &RemoteNode, frame: proto::Frame) {
         ::metrics::counter!(names::PEER_MESSAGES, "direction" => "received").increment(1);
         ::metrics::counter!(names::PEER_BYTES, "direction" => "received").increment(frame.encoded_len() as u64);
@@ -199,13 +204,13 @@ impl PeerService {
             Ok(message) => message,
             Err(illegal) => {
                 dropped("illegible");
-                if self.illegible.is_new(&format!("{} {illegal}", caller.life.node)) {
+                if self.illegible.is_new(&format!("{} {illegal}", caller.incarnation.node)) {
                     tracing::warn!(peer = %caller.address, %illegal, "cannot decode a message of a member");
                 }
                 return;
             }
         };
-        let input = Input::Peer { address: caller.address.clone(), from: caller.life, message };
+        let input = Input::Peer { address: caller.address.clone(), from: caller.incarnation, message };
         if let Err(rejection) = self.peers.core.handle(input) {
             tracing::error!(peer = %caller.address, %rejection, "the node refused a message of a member");
         }
@@ -222,7 +227,7 @@ fn caller<T>(request: &Request<T>) -> &RemoteNode {
 struct IncomingStreams(Mutex<BTreeMap<NodeId, NewestStream>>);
 
 struct NewestStream {
-    life: Incarnation,
+    incarnation: Incarnation,
     cut: CancellationToken,
     /// Counts the streams of this node, as long as there is one.
     number: u64,
@@ -237,19 +242,20 @@ struct IncomingGuard<'a> {
 }
 
 impl IncomingStreams {
-    /// Registers a new stream and ends the older one of the same node.
-    fn begin(&self, life: Incarnation) -> Result<IncomingGuard<'_>, HandshakeError> {
+    /// Registers a new stream, and ends the older stream of the same node. Fails if a newer incarnation of that node is
+    /// connected.
+    fn begin(&self, incarnation: Incarnation) -> Result<IncomingGuard<'_>, HandshakeError> {
         let mut streams = self.0.lock();
-        let before = streams.get(&life.node);
-        if before.is_some_and(|before| before.life.since > life.since) {
-            return Err(HandshakeError::Outlived(life.node));
+        let before = streams.get(&incarnation.node);
+        if before.is_some_and(|before| before.incarnation.since > incarnation.since) {
+            return Err(HandshakeError::Outlived(incarnation.node));
         }
         let number = before.map_or(0, |before| before.number + 1);
         let cut = CancellationToken::new();
-        if let Some(before) = streams.insert(life.node, NewestStream { life, cut: cut.clone(), number }) {
+        if let Some(before) = streams.insert(incarnation.node, NewestStream { incarnation, cut: cut.clone(), number }) {
             before.cut.cancel();
         }
-        Ok(IncomingGuard { streams: self, node: life.node, number, cut })
+        Ok(IncomingGuard { streams: self, node: incarnation.node, number, cut })
     }
 }
 

@@ -90,12 +90,13 @@ impl Sides {
 }
 
 impl PeerTls {
-    /// An error says why other nodes would not accept the certificate.
+    /// Builds the TLS settings for connections between nodes. Fails if other nodes would not accept the certificate.
     pub fn new(credentials: &TlsCredentials) -> Result<Self, NodeCertificateError> {
         Sides::new(credentials).map(|sides| Self(RwLock::new(sides)))
     }
 
-    /// Uses a renewed certificate and CA for new connections. The others stay open.
+    /// Uses a renewed certificate and CA for new connections; open connections are unaffected. If other nodes would not
+    /// accept the certificate, this fails and the old one stays in use.
     pub fn renew(&self, credentials: &TlsCredentials) -> Result<(), NodeCertificateError> {
         *self.0.write() = Sides::new(credentials)?;
         Ok(())
@@ -111,8 +112,8 @@ impl PeerTls {
         Ok(connector.connect(name, socket).await?.into())
     }
 
-    /// Encrypts a connection that another side opened. It has a certificate of the CA, but may not be a node: see
-    /// [`check_caller`].
+    /// Does the server side of the TLS handshake. That only proves that the caller has some certificate from the
+    /// cluster's CA; [`check_caller`] checks that it is for a node.
     pub(super) async fn answer<S>(&self, socket: S) -> Result<TlsStream<S>, HandshakeError>
     where
         S: AsyncRead + AsyncWrite + Unpin,
@@ -122,7 +123,7 @@ impl PeerTls {
     }
 }
 
-/// Checks that the certificate of a caller is for a node.
+/// Fails unless the caller's certificate was issued for a node. A connection without TLS passes.
 pub(super) fn check_caller<S>(socket: &PeerStream<S>) -> Result<(), PeerTlsError> {
     let Either::Right(tls) = socket else { return Ok(()) };
     let certificate = tls.get_ref().1.peer_certificates().and_then(<[_]>::first);
@@ -238,7 +239,7 @@ mod tests {
         ] {
             let [greeted, welcomed] = connect([Some(caller(Some(&own), roots)), Some(ca.node())]).await;
             assert_eq!(welcomed, Err(refusal.into()));
-            assert!(matches!(&greeted, Err(HandshakeError::Told(why)) if why.contains(told)), "{greeted:?}");
+            assert!(matches!(&greeted, Err(HandshakeError::RefusedByPeer(why)) if why.contains(told)), "{greeted:?}");
         }
         let without = caller(None, ca.issue(&ca, |_| {}).1);
         let [_, welcomed] = connect([Some(without), Some(ca.node())]).await;

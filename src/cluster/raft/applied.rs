@@ -51,6 +51,7 @@ enum DecodedPayload {
 }
 
 impl DecodedEntry {
+    /// Decodes the proposal in a log entry. Fails if this release does not understand it.
     pub(super) fn decode(entry: Entry) -> io::Result<Self> {
         let log_id = entry.log_id;
         let payload = match entry.payload {
@@ -68,6 +69,7 @@ impl DecodedEntry {
 }
 
 impl AppliedState {
+    /// Applies one log entry, and appends to `effects` what the registry, the disk and the proposer need to know.
     pub(super) fn apply(&mut self, entry: DecodedEntry, effects: &mut Effects) {
         let answer = match entry.payload {
             DecodedPayload::Blank => None,
@@ -90,6 +92,7 @@ impl AppliedState {
         Checkpoint { last: self.meta.last_log_id, hash: self.state.hash() }
     }
 
+    /// The index of the last applied log entry, or 0 if there is none.
     pub(super) fn index(&self) -> u64 {
         self.meta.last_log_id.map_or(0, |last| last.index)
     }
@@ -108,7 +111,8 @@ pub struct SharedAppliedState {
 
 impl SharedAppliedState {
     pub(super) fn new(state: AppliedState) -> Self {
-        let (shown, version) = (watch::Sender::new(state.index()), watch::Sender::new(state.state.version()));
+        let shown = watch::Sender::new(state.index());
+        let version = watch::Sender::new(state.state.version());
         let history = Mutex::new(CheckpointHistory::new(state.checkpoint()));
         Self { current: RwLock::new(state), shown, version, history }
     }
@@ -134,6 +138,7 @@ impl SharedAppliedState {
         *versions.wait_for(|version| *version > known).await.expect("`self` holds the sender")
     }
 
+    /// Wakes the tasks that wait for a newer cluster version, if `state` has another version than before.
     fn announce_version(&self, state: &State) {
         let new = state.version();
         self.version.send_if_modified(|version| std::mem::replace(version, new) != new);
@@ -154,12 +159,12 @@ impl SharedAppliedState {
         self.current.read().clone()
     }
 
-    /// Applies entries. Calls `show` with the changes, which must return once the registry shows them. Returns what remains to
-    /// be stored on disk, and the answers for the callers.
-    pub(super) fn apply(
+    /// Applies entries. Calls `show` with the changes, which must return once the registry shows them. Returns what
+    /// remains to be stored on disk, and the answers for the callers.
+    pub(super) async fn apply<F: Future<Output = ()>>(
         &self,
         entries: Vec<DecodedEntry>,
-        show: impl FnOnce(Vec<CommittedChange>),
+        show: impl FnOnce(Vec<CommittedChange>) -> F,
     ) -> (Vec<Pair>, SnapshotMeta, Vec<Option<Outcome>>) {
         let mut effects = Effects::default();
         let meta = {
@@ -171,12 +176,15 @@ impl SharedAppliedState {
             self.announce_version(&current.state);
             current.meta.clone()
         };
-        show(effects.changes);
+        if !effects.changes.is_empty() {
+            show(effects.changes).await;
+        }
         self.shown.send_replace(meta.last_log_id.map_or(0, |last| last.index));
         (effects.pairs, meta, effects.answers)
     }
 
-    /// Replaces the whole state, which may take seconds. `show` gets the differences, and must return once the registry shows them.
+    /// Replaces the whole state, which may take seconds. `show` gets the differences, and must return once the registry
+    /// shows them.
     pub(super) fn replace(&self, state: AppliedState, show: impl FnOnce(Vec<CommittedChange>)) {
         // This clone frees the old state, so that does not happen under the lock.
         let old = self.current();

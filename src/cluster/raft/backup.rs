@@ -1,4 +1,5 @@
-//! Backups: the applied state in the format of a snapshot's file. A node streams them from memory, so they need no disk.
+//! Backups: the applied state in the format of a snapshot's file. A node streams them from memory, so they need no
+//! disk.
 
 use std::{
     collections::BTreeMap,
@@ -20,7 +21,7 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use crate::raft::{applied::AppliedState, store::encode_snapshot};
 
-/// The most bytes of a chunk, and the chunks that are encoded ahead of the reader.
+/// The maximum number of bytes of a chunk, and the chunks that are encoded ahead of the reader.
 const CHUNK_BYTES: usize = 64 * 1024;
 const CHUNKS: usize = 4;
 /// A reader that takes no chunk for this long is given up.

@@ -15,8 +15,8 @@ where
     tokio::task::spawn_blocking(work).await.map_err(io::Error::other)
 }
 
-/// The same for the simulation. The work runs on a thread of its own. Whenever it writes a file it pauses, and simulated time
-/// passes. Only one of the two threads runs at any moment, so that a seed always gives the same run.
+/// The same for the simulation. The work runs on a thread of its own. Whenever it writes a file it pauses, and
+/// simulated time passes. Only one of the two threads runs at any moment, so that a seed always gives the same run.
 #[cfg(test)]
 pub(crate) mod simulated {
     use std::{
@@ -31,7 +31,8 @@ pub(crate) mod simulated {
 
     /// How long writing a file takes, in simulated time.
     const WRITING: Duration = Duration::from_millis(500);
-    /// After this real time the simulation is taken for deadlocked: the writing thread holds a lock that raft waits for.
+    /// After this real time the simulation is taken for deadlocked: the writing thread holds a lock that raft waits
+    /// for.
     const STUCK: Duration = Duration::from_secs(120);
 
     thread_local! {
@@ -61,8 +62,10 @@ pub(crate) mod simulated {
     }
 
     pub(super) async fn run<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
-        let ((pause, pauses), (go_on, goes_on)) = (sync_channel(1), sync_channel(1));
-        let (runtime, slow_sync) = (tokio::runtime::Handle::current(), SLOW_SYNC.get());
+        let (pause, pauses) = sync_channel(1);
+        let (go_on, goes_on) = sync_channel(1);
+        let runtime = tokio::runtime::Handle::current();
+        let slow_sync = SLOW_SYNC.get();
         let thread = thread::spawn(move || {
             let _simulated_time = runtime.enter();
             SLOW_SYNC.set(slow_sync);
@@ -74,8 +77,8 @@ pub(crate) mod simulated {
         let mut worker = BlockingThread { go_on: Some(go_on), thread: Some(thread) };
         while pauses.recv().is_ok() {
             tokio::time::sleep(WRITING).await;
-            let told = worker.go_on.as_ref().map(|go_on| go_on.send(()));
-            assert_eq!(told, Some(Ok(())), "the thread waits for it");
+            let sent = worker.go_on.as_ref().map(|go_on| go_on.send(()));
+            assert_eq!(sent, Some(Ok(())), "the thread waits for it");
         }
         let done = worker.end().expect("ended once");
         done.map_err(|_| io::Error::other("the work panicked"))
@@ -83,7 +86,9 @@ pub(crate) mod simulated {
 
     /// To be called when the identity is in its file.
     pub(crate) fn sync_takes_time() {
-        (0..SLOW_SYNC.get()).for_each(|_| disk_takes_time());
+        for _ in 0..SLOW_SYNC.get() {
+            disk_takes_time();
+        }
     }
 
     /// To be called where a file is written.
@@ -91,8 +96,8 @@ pub(crate) mod simulated {
         PAUSE.with_borrow(|pause| {
             let Some((pause, goes_on)) = pause else { return };
             // Sending fails if the machine crashed.
-            let told = pause.send(()).map_err(|_| RecvTimeoutError::Disconnected);
-            match told.and_then(|()| goes_on.recv_timeout(STUCK)) {
+            let sent = pause.send(()).map_err(|_| RecvTimeoutError::Disconnected);
+            match sent.and_then(|()| goes_on.recv_timeout(STUCK)) {
                 Ok(()) => {}
                 Err(RecvTimeoutError::Disconnected) => resume_unwind(Box::new("the machine crashed")),
                 Err(RecvTimeoutError::Timeout) => {

@@ -1,11 +1,11 @@
 //! Bootstrap: a new node forms a group with the other initial members, or joins an existing group.
 //!
-//! Promises that nodes which start together bootstrap only one group. The first of them by address bootstraps it, and only after each
-//! other one has said that it has no data and was started with the same addresses. A node that finds an existing group asks to
-//! join it instead.
+//! Promises that nodes which start together bootstrap only one group. The first of them by address bootstraps it, and
+//! only after each other one has said that it has no data and was started with the same addresses. A node that finds an
+//! existing group asks to join it instead.
 //!
-//! A member id belongs to one data directory. A node whose directory was emptied gets a new id, because it may have forgotten
-//! its votes.
+//! A member id belongs to one data directory. A node whose directory was emptied gets a new id, because it may have
+//! forgotten its votes.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -14,7 +14,7 @@ use futures_util::future::join_all;
 use openraft::errors::{InitializeError, RaftError};
 use roster_model::{ClusterVersion, NodeId, limits::OPERATION_TIMEOUT};
 use roster_net::is_refused;
-use roster_runtime::draw_bits;
+use roster_runtime::random_bits;
 use roster_wire::{
     peer::decode_node,
     proto::{raft as proto, raft::change_answer},
@@ -47,7 +47,7 @@ pub(super) struct NodeStatus {
     initial_members: Vec<String>,
     /// Main address of the leader. Empty if the node knows none.
     pub(super) leader: String,
-    /// Whether it has lost contact with that leader, or as the leader with a majority.
+    /// Whether it has lost contact with that leader, or as the leader with a quorum.
     pub(super) is_leaderless: bool,
     pub(super) disk_id: NodeId,
     /// Ids of the members, and the index of the log entry that set them.
@@ -98,7 +98,8 @@ impl Group {
             if member.is_some_and(|running| running.is_voter()) {
                 return;
             }
-            // The leader that added this node may have died before it made the node a voter. So ask the current leader again.
+            // The leader that added this node may have died before it made the node a voter. So ask the current leader
+            // again.
             if let Some((_, leader)) = member.and_then(|running| running.leader()) {
                 sleep(LONGEST_PAUSE.mul_f64(self.jitter())).await;
                 if member.is_some_and(|running| !running.is_voter()) {
@@ -113,7 +114,7 @@ impl Group {
                         logged.clone_from(&why);
                     }
                     if running.is_none() {
-                        self.set_part(Participation::Waiting(why));
+                        self.set_participation(Participation::Waiting(why));
                     }
                 }
                 BootstrapStep::Join(at) => self.ask_to_join(&at).await,
@@ -124,7 +125,8 @@ impl Group {
         }
     }
 
-    /// What the other seeds say of themselves, and why some do not answer. Notices if their cluster is too new for this binary.
+    /// Asks the other seeds for their Raft status. Returns the answers, and the address and error of each seed that
+    /// gave none. If their cluster version is too new for this binary, tells the server to stop.
     async fn ask_seeds(&self) -> (Vec<NodeStatus>, Vec<(CompactString, String)>) {
         let others = self.bootstrap.seeds.iter().filter(|seed| **seed != self.address());
         let (answers, silent) = self.ask_all(others.cloned().collect(), None).await;
@@ -133,6 +135,8 @@ impl Group {
         (answers, silent)
     }
 
+    /// Asks the seeds for their status, and decides whether this node joins an existing group, bootstraps a new group,
+    /// or waits.
     async fn next_step(&self, running: Option<&RunningRaft>) -> BootstrapStep {
         let own_address = self.address();
         let (answers, silent) = self.ask_seeds().await;
@@ -140,7 +144,8 @@ impl Group {
         let with_data = answers.iter().filter(|other| other.has_data);
         if let Some(member) = with_data.max_by_key(|other| (other.members.len(), !other.is_leaderless)) {
             self.recovery.found_group();
-            // A seed may be a stray node with a group of its own. Only the operator knows which data counts, unless the largest group works.
+            // A seed may be a stray node with a group of its own. Only the operator knows which data counts, unless the
+            // largest group works.
             let is_rival = |other: &&NodeStatus| {
                 other.has_data
                     && other.group().is_some()
@@ -196,7 +201,7 @@ impl Group {
         BootstrapStep::Bootstrap((1..).zip(members).collect())
     }
 
-    /// What the node at an address says of itself.
+    /// Asks the node at `address` for its Raft status, on a new connection.
     pub(super) async fn node_at(&self, address: &str) -> Result<NodeStatus, String> {
         let mut client = self.clients.connect(address).map_err(|status| status.message().to_owned())?;
         let answered = timeout(HANDSHAKE_TIMEOUT, client.status(proto::StatusRequest::default())).await;
@@ -204,7 +209,8 @@ impl Group {
         decode_status(address.into(), answer.into_inner())
     }
 
-    /// The same on the thread of raft, over a connection that stays open. The node compares `applied` with its own history.
+    /// Asks the node at `address` for its Raft status, on a pooled connection. Only for the thread of Raft. The other
+    /// node compares `applied` with its own history.
     pub(super) async fn ask(&self, address: &str, applied: Option<Checkpoint>) -> Result<NodeStatus, String> {
         let request = proto::StatusRequest { applied: applied.map(Checkpoint::encode) };
         let answer = self.control.hedged(address, |mut client| async move { client.status(request).await }).await;
@@ -218,7 +224,8 @@ impl Group {
         applied: Option<Checkpoint>,
     ) -> (Vec<NodeStatus>, Vec<(CompactString, String)>) {
         let results = join_all(addresses.iter().map(|address| self.ask(address, applied))).await;
-        let (mut answers, mut silent) = (Vec::new(), Vec::new());
+        let mut answers = Vec::new();
+        let mut silent = Vec::new();
         for (address, result) in addresses.into_iter().zip(results) {
             match result {
                 Ok(status) => answers.push(status),
@@ -228,18 +235,21 @@ impl Group {
         (answers, silent)
     }
 
+    /// Asks the node at the address `at` to add this node to its group. A failure is logged and shown in the status;
+    /// the caller retries.
     async fn ask_to_join(&self, at: &str) {
         let join = proto::Join { address: self.address().to_string() };
         let change = proto::change_request::Change::Join(join);
         if let Err(why) = self.request_change(at, change, Instant::now() + OPERATION_TIMEOUT).await {
             tracing::info!(at, %why, "this node could not join the group yet");
-            if matches!(self.part(), Participation::Waiting(_)) {
-                self.set_part(Participation::Waiting(format!("this node cannot join at {at}: {why}")));
+            if matches!(self.participation(), Participation::Waiting(_)) {
+                self.set_participation(Participation::Waiting(format!("this node cannot join at {at}: {why}")));
             }
         }
     }
 
-    /// Asks another node to change the members. Returns the id of the member that changed.
+    /// Asks the node at the address `at`, which must be the leader, to change the members, without retrying. Returns
+    /// the id of the affected member. After an `Unknown` error, such as a timeout, the change may still be made.
     pub(super) async fn request_change(
         &self,
         at: &str,
@@ -247,13 +257,16 @@ impl Group {
         deadline: Instant,
     ) -> Result<u64, MemberChangeError> {
         let mut client = self.clients.connect(at).map_err(|status| status.message().to_owned())?;
-        let patience = deadline.saturating_duration_since(Instant::now()).saturating_sub(ANSWER_MARGIN);
-        let request = proto::ChangeRequest { change: Some(change), patience: patience.as_millis() as u64 };
+        let time_limit = deadline.saturating_duration_since(Instant::now()).saturating_sub(ANSWER_MARGIN);
+        let request = proto::ChangeRequest { change: Some(change), timeout: time_limit.as_millis() as u64 };
         let answered = timeout_at(deadline, client.change(request)).await;
         let answer = answered.map_err(|_| MemberChangeError::Unknown(format!("{at} did not answer in time")))?;
-        let answer = answer.map_err(|status| match is_refused(&status) {
-            true => MemberChangeError::Refused(format!("nothing listens at {at}")),
-            false => MemberChangeError::Unknown(format!("{at}: {}", status.message())),
+        let answer = answer.map_err(|status| {
+            if is_refused(&status) {
+                MemberChangeError::Refused(format!("nothing listens at {at}"))
+            } else {
+                MemberChangeError::Unknown(format!("{at}: {}", status.message()))
+            }
         })?;
         match answer.into_inner().result {
             Some(change_answer::Result::Done(id)) => Ok(id),
@@ -264,12 +277,14 @@ impl Group {
         }
     }
 
-    /// Bootstraps a group in two calls: the first gives this node its identity and starts raft, the second initializes raft.
+    /// Founds a Raft group of `members`, which must include this node. Needs two calls: the first stores an identity
+    /// with a random group id, which starts Raft, and the second initializes Raft with the members. Failures are only
+    /// logged.
     async fn bootstrap_group(&self, running: Option<&RunningRaft>, members: BTreeMap<u64, RaftMember>) {
         let own = members.iter().find(|(_, member)| member.node == self.disk_id);
         let (id, _) = own.expect("this node is one of the members");
         let Some(running) = running.filter(|running| running.identity.id == *id) else {
-            match draw_bits() {
+            match random_bits() {
                 Ok(group) => self.store_identity(MemberIdentity { group, id: *id }).await,
                 Err(error) => tracing::error!(%error, "cannot found a group without random numbers"),
             }
@@ -283,12 +298,14 @@ impl Group {
         }
     }
 
-    /// Takes the identity that a member gives this node. Fails if the node cannot take it.
+    /// Stores the identity that a member of the group assigns to this new node. Returns the reason for refusing if
+    /// `disk_id` is not this node's, or if the node is starting, broken, removed, or has data as another member. An
+    /// error of the disk is only logged, because the sender repeats the request.
     pub(super) async fn accept_identity(&self, disk_id: NodeId, identity: MemberIdentity) -> Result<(), String> {
         if disk_id != self.disk_id {
             return Err("another node is at this address now".into());
         }
-        match self.part() {
+        match self.participation() {
             Participation::Running(running) if running.identity == identity => return Ok(()),
             Participation::Running(running) if running.has_data() => {
                 return Err("this node is another member already".into());
@@ -300,12 +317,14 @@ impl Group {
                 return Err("this node was removed; it needs a new data directory to join again".into());
             }
         }
-        // The caller may give up while the disk works. Then the identity would be stored, and raft would never hear of it.
+        // The caller may give up while the disk works. Then the identity would be stored, and raft would never hear of
+        // it.
         let group = self.arc();
         tokio::spawn(async move { group.store_identity(identity).await }).await.map_err(|panic| panic.to_string())
     }
 
-    /// Stores the identity of this node. If it is a new one, raft is started with it.
+    /// Writes this node's identity to disk and, if it has changed, makes Raft start anew with it. Refuses if the node
+    /// has data as another member. Refusals and errors are only logged.
     async fn store_identity(&self, identity: MemberIdentity) {
         let _storing = self.storing_identity.lock().await;
         if self.running().is_ok_and(|running| running.identity != identity && running.has_data()) {

@@ -33,7 +33,8 @@ impl ClientPool {
         Ok(RaftClient::new(channel).max_decoding_message_size(MESSAGE_BYTES).max_encoding_message_size(MESSAGE_BYTES))
     }
 
-    /// The shared client of a node.
+    /// The pooled client for the node with this main address, created on first use. It connects lazily, so this fails
+    /// only for an illegal address.
     pub(super) fn get(&self, address: &str) -> Result<MemberClient, Status> {
         let mut clients = self.clients.lock();
         if let Some(client) = clients.get(address) {
@@ -44,13 +45,15 @@ impl ClientPool {
         Ok(client)
     }
 
-    /// Drops the clients of all other addresses. Their next request opens a new connection.
+    /// Drops the clients of the addresses for which `is_kept` is false. The next request to such an address opens a new
+    /// connection.
     pub(super) fn retain(&self, is_kept: impl Fn(&str) -> bool) {
         self.clients.lock().retain(|address, _| is_kept(address));
     }
 
-    /// Sends a small request that may be repeated. If the answer is late, the link may be slow or the connection dead. Only a second
-    /// connection can tell, so the request is hedged on one. The pool keeps the connection that answers first.
+    /// Sends a small request that may be repeated. If the answer is late, the link may be slow or the connection dead.
+    /// Only a second connection can tell, so the request is hedged on one. The pool keeps the connection that answers
+    /// first.
     pub(super) async fn hedged<T, F>(&self, address: &str, request: impl Fn(MemberClient) -> F) -> Result<T, Status>
     where
         F: Future<Output = Result<Response<T>, Status>>,

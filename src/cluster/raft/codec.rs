@@ -82,7 +82,8 @@ pub(super) fn encode_stored_membership(stored: &StoredMembership) -> proto::Stor
     }
 }
 
-/// Before a group is bootstrapped its membership is empty. Any other empty membership is illegal.
+/// Decodes a membership with the id of the log entry that set it. It may be empty only without such an entry, as before
+/// the bootstrap. A missing message is an error.
 pub(super) fn decode_stored_membership(
     stored: Option<proto::StoredMembership>,
 ) -> Result<StoredMembership, MessageError> {

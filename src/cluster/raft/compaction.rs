@@ -9,8 +9,8 @@ use crate::raft::{
     types::{RaftMetrics, TypeConfig},
 };
 
-/// A snapshot is due when the entries after the last one have so many bytes, and more than that snapshot. The second condition
-/// keeps the cost of snapshots in proportion to the changes.
+/// A snapshot is due when the entries after the last one have so many bytes, and more than that snapshot. The second
+/// condition keeps the cost of snapshots in proportion to the changes.
 const SNAPSHOT_BYTES: u64 = 16 << 20;
 /// So many bytes of the newest entries are not purged, so that a follower that was away briefly needs no snapshot.
 const KEPT_BYTES: u64 = 8 << 20;

@@ -16,7 +16,8 @@ pub enum MemberChange {
     Transfer(Option<String>),
 }
 
-/// Proposes to and reads the replicated state machine. The server uses [`Group`](crate::raft::Group); tests use simpler ones.
+/// Proposes to and reads the replicated state machine. The server uses [`Group`](crate::raft::Group); tests use simpler
+/// ones.
 #[tonic::async_trait]
 pub trait Consensus: Send + Sync {
     /// Makes a change. When this returns `Ok`, the change is committed and this node has applied it.
@@ -25,7 +26,8 @@ pub trait Consensus: Send + Sync {
     /// Returns once this node has applied every change that was acknowledged before the call.
     async fn catch_up(&self) -> Result<(), GroupError>;
 
-    /// False while this node catches up after a start, or cannot vouch for its data. True if it has only found no leader to ask.
+    /// False while this node catches up after a start, or cannot vouch for its data. True if it has only found no
+    /// leader to ask.
     fn is_recovered(&self) -> bool {
         true
     }
@@ -43,7 +45,8 @@ pub trait Consensus: Send + Sync {
         Status::default()
     }
 
-    /// What this node has applied.
+    /// A cheap copy of the state that this node has applied, which may lag behind the leader. Fails while Raft does not
+    /// run on this node.
     fn state(&self) -> Result<State, GroupError> {
         Err(no_members())
     }
@@ -53,12 +56,13 @@ pub trait Consensus: Send + Sync {
         Err(no_members())
     }
 
-    /// Starts a snapshot now, so that this node needs less of its log.
+    /// Starts writing a snapshot on this node, so that its log can be purged. Does not wait for the snapshot.
     async fn snapshot(&self) -> Result<(), GroupError> {
         Err(no_members())
     }
 
-    /// Streams the whole applied state. Returns `GroupError::Busy` while another backup is being read.
+    /// Streams the whole applied state, after trying to catch up with the leader. If that fails, the backup is still
+    /// made, with a warning. Returns `GroupError::Busy` while another backup is being read.
     async fn backup(&self) -> Result<Backup, GroupError> {
         Err(no_members())
     }

@@ -1,7 +1,7 @@
 //! A member checks its own data against what the other nodes say (decision 58).
 //!
-//! Raft assumes that a disk keeps what it has acknowledged, and that all nodes are in one group. These checks find where that is
-//! false. A node only ever takes itself out of service, so a stray node cannot stop a healthy cluster.
+//! Raft assumes that a disk keeps what it has acknowledged, and that all nodes are in one group. These checks find
+//! where that is false. A node only ever takes itself out of service, so a stray node cannot stop a healthy cluster.
 
 use std::time::Duration;
 
@@ -21,8 +21,12 @@ use crate::raft::{
 const INTERVAL: Duration = Duration::from_secs(2);
 
 impl RunningRaft {
-    /// Checks a request of the leader with this `vote`, before Raft acts on it. `entries` are in the log of that leader, and this member
-    /// has `acknowledged` an index to it. Returns false if Raft must stop on this node.
+    /// Checks whether a request of the leader with this `vote` reveals that the local data has diverged or was rolled
+    /// back. If so, tells Raft to stop and returns false. A request of an outdated leader passes, because Raft refuses
+    /// it.
+    ///
+    /// `entries` are ids from the leader's log. `acknowledged` is the highest index that, according to the leader, this
+    /// node has acknowledged.
     pub(super) fn check_leader(
         &self,
         vote: Vote,
@@ -49,7 +53,7 @@ impl RunningRaft {
 }
 
 impl Group {
-    /// Repeats the check. Never returns.
+    /// Compares this node's Raft data with that of the other nodes every few seconds. Never returns.
     pub(super) async fn cross_check_regularly(&self, running: &RunningRaft) {
         loop {
             self.cross_check(running).await;
@@ -57,7 +61,8 @@ impl Group {
         }
     }
 
-    /// To be called before this node becomes ready. If its group lacks a majority of the configured nodes, they are asked first.
+    /// Runs one [`Self::cross_check`] if the members of this node's group are at most half of the configured nodes.
+    /// Called before the node becomes ready, so that a stray group never serves its data.
     pub(super) async fn cross_check_if_minority(&self, running: &RunningRaft) {
         let members = running.members();
         if self.other_seeds(&members).count() >= members.nodes().count() {
@@ -73,8 +78,11 @@ impl Group {
         self.bootstrap.seeds.iter().filter(is_other).cloned()
     }
 
+    /// Asks the other members and seeds for their status. Stops Raft if this node was removed, was rolled back or has
+    /// diverged, and records other problems such as a missing quorum.
     async fn cross_check(&self, running: &RunningRaft) {
-        let (own, members) = (running.identity, running.members());
+        let own = running.identity;
+        let members = running.members();
         let committed = running.metrics().committed_membership_config;
         let known_at = committed.log_id().map_or(0, |at| at.index);
         let addresses = running.other_addresses().into_iter().chain(self.other_seeds(&members)).collect();
@@ -103,6 +111,8 @@ impl Group {
         self.set_problems(problems.into_iter().flatten().collect());
     }
 
+    /// Tracks which configured nodes belong to another Raft group, and returns a problem if any do. That problem takes
+    /// this node out of service unless its own group has most of the configured nodes.
     fn find_separate_cluster(
         &self,
         running: &RunningRaft,
@@ -129,7 +139,8 @@ impl Group {
                 || answers.iter().any(|other| other.address == *address)
         });
         let own = members.nodes().filter(|(_, member)| !foreign.contains(&member.address)).count();
-        // `peers` names all nodes of a cluster. `join` only names some that were members once, so these count only if they object.
+        // `peers` names all nodes of a cluster. `join` only names some that were members once, so these count only if
+        // they object.
         let counts = |seed: &CompactString| self.bootstrap.is_initial_member || foreign.contains(seed);
         let configured = members.nodes().count() + self.other_seeds(members).filter(counts).count();
         self.peers.set_foreign(&foreign);
@@ -138,7 +149,9 @@ impl Group {
     }
 }
 
-/// Stops Raft on this node if most voters have other data. Returns a problem if as many contradict this node as support it.
+/// Compares this node's state hash with those of the other voters in `answers`. Stops Raft here if a majority of the
+/// voters differs. Returns `StatesDiffer` if more of the others differ than agree. For that, a silent member still
+/// counts as differing if it does in `known`, the problems of the previous check.
 fn compare_states(
     running: &RunningRaft,
     members: &RaftMembership,
@@ -167,6 +180,8 @@ fn compare_states(
     (differing.len() > agreeing.len()).then_some(GroupProblem::StatesDiffer(differing))
 }
 
+/// Returns a problem if too few voters answer to form a quorum. It names the voters that came back with an empty data
+/// directory, or else all missing voters.
 fn find_missing_quorum(
     running: &RunningRaft,
     members: &RaftMembership,

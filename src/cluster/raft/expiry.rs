@@ -1,7 +1,7 @@
 //! Removes settings that nobody needs any more.
 //!
-//! The leader looks for them and proposes to remove each with the fingerprint that it has at that moment. If somebody changes
-//! a setting before the proposal is applied, the fingerprint differs and the setting stays.
+//! The leader looks for them and proposes to remove each with the fingerprint that it has at that moment. If somebody
+//! changes a setting before the proposal is applied, the fingerprint differs and the setting stays.
 //!
 //! An override that ended with a deregistration is removed at once, by each node that knows of it.
 
@@ -12,21 +12,20 @@ use roster_engine::{
     registry::ServiceNo,
 };
 use roster_model::{CommittedKey, CommittedValue, ExpiredValue, Proposal};
+use tokio::time::Instant;
 
-use crate::raft::{
-    Consensus,
-    group::{Group, RunningRaft},
-};
+use crate::raft::group::{Group, RunningRaft};
 
 /// Pause between two searches. The same as that of Nacos (`ExpiredMetadataCleaner`).
 const PAUSE: Duration = Duration::from_secs(5);
 /// Pause before a node tries again to remove overrides.
 const RETRY: Duration = Duration::from_millis(200);
-/// The most settings that one log entry removes.
+/// The maximum number of settings that one log entry removes.
 const BATCH: usize = 256;
 
 impl Group {
-    /// Removes unneeded settings while this node leads. Never returns.
+    /// While this node leads, periodically proposes to remove the expired settings of services and instances from the
+    /// Raft state. Never returns.
     pub(super) async fn forget(&self, running: &RunningRaft) {
         loop {
             tokio::time::sleep(PAUSE).await;
@@ -36,7 +35,8 @@ impl Group {
         }
     }
 
-    /// Removes the overrides that have ended at this node. Never returns.
+    /// Proposes to remove each operator's override that has ended because its instance was deregistered, unless it was
+    /// set again since. Runs on every member, not only the leader, and retries failures. Never returns.
     pub(super) async fn forget_ended(&self, running: &RunningRaft) {
         loop {
             let ended = self.runtime.ended_overrides(BATCH).await;
@@ -47,9 +47,10 @@ impl Group {
                 }
                 _ => None,
             };
-            let things: Vec<ExpiredValue> = ended.into_iter().filter_map(unchanged).collect();
-            if !things.is_empty()
-                && let Err(error) = self.propose(Proposal::Forget(things)).await
+            let expired: Vec<ExpiredValue> = ended.into_iter().filter_map(unchanged).collect();
+            if !expired.is_empty()
+                && let Err(error) =
+                    self.commit(&Proposal::Forget(expired), Instant::now() + self.settings.write_deadline).await
             {
                 tracing::debug!(%error, "overrides that have ended are not removed yet; trying again");
                 tokio::time::sleep(RETRY).await;
@@ -57,15 +58,19 @@ impl Group {
         }
     }
 
+    /// Scans all services once for expired settings, and proposes their removal in batches. Gives up at the first
+    /// failure, because the next scan finds them again.
     async fn forget_unneeded(&self, running: &RunningRaft) {
         let mut after = None;
         loop {
-            let (keys, next) = self.unneeded(after);
+            let (keys, next) = self.unneeded(after).await;
             let state = running.shared.current().state;
             let was = |key: CommittedKey| state.fingerprint(&key).map(|was| ExpiredValue { key, was });
-            let things: Vec<ExpiredValue> = keys.into_iter().filter_map(was).collect();
-            for batch in things.chunks(BATCH) {
-                if let Err(error) = self.propose(Proposal::Forget(batch.to_vec())).await {
+            let expired: Vec<ExpiredValue> = keys.into_iter().filter_map(was).collect();
+            for batch in expired.chunks(BATCH) {
+                if let Err(error) =
+                    self.commit(&Proposal::Forget(batch.to_vec()), Instant::now() + self.settings.write_deadline).await
+                {
                     tracing::debug!(%error, "unneeded settings are not removed yet; trying again");
                     return;
                 }
@@ -77,8 +82,10 @@ impl Group {
         }
     }
 
-    fn unneeded(&self, after: Option<ServiceNo>) -> (Vec<CommittedKey>, Option<ServiceNo>) {
-        match self.runtime.handle(Input::FindExpired { after }) {
+    /// Asks the engine for the expired settings of the next services after the cursor `after`. Also returns the next
+    /// cursor, which is `None` at the end.
+    async fn unneeded(&self, after: Option<ServiceNo>) -> (Vec<CommittedKey>, Option<ServiceNo>) {
+        match self.runtime.handle_without_blocking(Input::FindExpired { after }).await {
             Ok(Reply::Expired(keys, next)) => (keys, next),
             _ => (Vec::new(), None),
         }

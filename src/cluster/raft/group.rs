@@ -1,4 +1,5 @@
-//! The raft group as this node takes part in it: its settings, its state, and what all other files of this module share.
+//! The raft group as this node takes part in it: its settings, its state, and what all other files of this module
+//! share.
 
 use std::{
     collections::BTreeSet,
@@ -15,7 +16,7 @@ use compact_str::CompactString;
 use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
 use roster_model::{BinaryTooOld, ClusterVersion, NodeId};
-use roster_runtime::{Runtime, draw_bits};
+use roster_runtime::{Runtime, random_bits};
 use tokio::{
     sync::{Notify, Semaphore, SetOnce, watch},
     time::Instant,
@@ -40,12 +41,12 @@ use crate::{
         recovery::Recovery,
         service,
         state_machine::StateMachine,
-        store::{LogStore, Medium, OnDisk, Snapshots},
+        store::{LogStore, Medium, OnDisk, Snapshots, StoreError},
         types::{RaftMember, RaftMembership, RaftMetrics, TypeConfig},
     },
 };
 
-/// The most proposals of this node's callers under way at the same time. Beyond that callers get
+/// The maximum number of proposals of this node's callers under way at the same time. Beyond that callers get
 /// [`GroupError::Busy`](super::GroupError::Busy).
 pub const PROPOSALS: usize = 4_096;
 /// The same for proposals that this node handles as the leader, whichever node they come from.
@@ -65,7 +66,8 @@ pub struct RaftSettings {
     pub election: (Duration, Duration),
     /// Number of log entries after which a node makes a snapshot.
     pub snapshot_entries: u64,
-    /// Number of entries that stay in the log after a snapshot, so that a follower that was away briefly needs no snapshot.
+    /// Number of entries that stay in the log after a snapshot, so that a follower that was away briefly needs no
+    /// snapshot.
     pub kept_entries: u64,
     /// How long a node that starts and finds no leader refuses to answer from data that may be old.
     pub recovery: Duration,
@@ -102,8 +104,8 @@ impl RaftSettings {
 pub struct Bootstrap {
     /// Directory of the group's data.
     pub dir: PathBuf,
-    /// Sorted main addresses. If `is_initial_member`: all nodes that bootstrap the group together, this one included. Otherwise: members
-    /// that this node asks to join.
+    /// Sorted main addresses. If `is_initial_member`: all nodes that bootstrap the group together, this one included.
+    /// Otherwise: members that this node asks to join.
     pub seeds: Vec<CompactString>,
     /// Whether the seeds may found a new group.
     pub is_initial_member: bool,
@@ -138,6 +140,7 @@ pub(super) struct RaftSignals {
 }
 
 impl RaftSignals {
+    /// Asks Raft to stop on this node. Only the first reason is kept.
     pub(super) fn stop(&self, reason: StopReason) {
         // The first reason counts.
         let _ = self.stop_reason.set(reason);
@@ -192,7 +195,8 @@ pub struct Group {
     pub(super) leader_proposals: Semaphore,
     /// For the proposals and reads of callers.
     pub(super) clients: ClientPool,
-    /// For heartbeats, votes and status requests. Only the thread of raft uses them, so they never wait for other threads.
+    /// For heartbeats, votes and status requests. Only the thread of raft uses them, so they never wait for other
+    /// threads.
     pub(super) control: Arc<ClientPool>,
     pub(super) reads: Arc<ReadBatcher<Result<ReadIndex, Attempt>>>,
     /// The state that the registry shows. It outlasts raft. None if no store was read.
@@ -202,6 +206,8 @@ pub struct Group {
     pub(super) problems: Mutex<Vec<GroupProblem>>,
     /// Cancelled when the data directory turns out to be rolled back.
     pub(super) rolled_back: CancellationToken,
+    /// Set if the database never returned from a call.
+    pub(super) stuck_store: SetOnce<StoreError>,
     pub(super) outbox: Outbox,
 }
 
@@ -215,7 +221,8 @@ impl Group {
         settings: RaftSettings,
     ) -> Result<Arc<Self>, MemberIdentityError> {
         IdentityFile::new(&bootstrap.dir).check_finished()?;
-        let (calls, medium) = (peers.clone(), OnDisk(bootstrap.dir.join("store")));
+        let calls = peers.clone();
+        let medium = OnDisk(bootstrap.dir.join("store"));
         Self::with(runtime, peers, calls, Arc::new(medium), bootstrap, settings)
     }
 
@@ -229,7 +236,7 @@ impl Group {
         settings: RaftSettings,
     ) -> Result<Arc<Self>, MemberIdentityError> {
         let disk_id = IdentityFile::new(&bootstrap.dir).disk_id()?;
-        let run_id = settings.seed.map_or_else(draw_bits, |seed| Ok(seed.into()));
+        let run_id = settings.seed.map_or_else(random_bits, |seed| Ok(seed.into()));
         let run_id = run_id
             .map_err(|error| MemberIdentityError::Io { path: bootstrap.dir.clone(), cause: io::Error::other(error) })?;
         // Without random numbers nodes only retry at the same moments.
@@ -260,6 +267,7 @@ impl Group {
             replica_source: Mutex::default(),
             problems: Mutex::default(),
             rolled_back: CancellationToken::new(),
+            stuck_store: SetOnce::new(),
             outbox: Outbox::default(),
         }))
     }
@@ -294,46 +302,53 @@ impl Group {
         0.5 + f64::from((xxh3_64(&number.to_le_bytes()) >> 32) as u32) / f64::from(u32::MAX)
     }
 
-    pub(super) fn set_part(&self, part: Participation) {
+    pub(super) fn set_participation(&self, part: Participation) {
         self.part.send_replace(part);
     }
 
-    pub(super) fn part(&self) -> Participation {
+    pub(super) fn participation(&self) -> Participation {
         self.part.borrow().clone()
     }
 
-    pub(super) fn watch_part(&self) -> watch::Receiver<Participation> {
+    pub(super) fn watch_participation(&self) -> watch::Receiver<Participation> {
         self.part.subscribe()
     }
 
     /// Whether the group removed this node.
     pub fn is_removed(&self) -> bool {
-        matches!(self.part(), Participation::Removed)
+        matches!(self.participation(), Participation::Removed)
     }
 
     /// Whether this node can take part in the group again only after a restart.
     pub(super) fn is_out(&self) -> bool {
-        matches!(self.part(), Participation::Broken(_) | Participation::Removed)
+        matches!(self.participation(), Participation::Broken(_) | Participation::Removed)
     }
 
     /// Returns when the group removes this node.
     pub async fn removed(&self) {
         // This fails only without a sender, and `self` holds it.
-        let _ = self.watch_part().wait_for(|part| matches!(part, Participation::Removed)).await;
+        let _ = self.watch_participation().wait_for(|part| matches!(part, Participation::Removed)).await;
     }
 
-    /// Returns when the data directory turns out to be rolled back. The node must restart then, see [`prepare_rejoin`](super::prepare_rejoin).
+    /// Returns when the store has failed with [`StoreError::Stuck`]. The process must end then.
+    pub async fn stuck_store(&self) -> StoreError {
+        self.stuck_store.wait().await.clone()
+    }
+
+    /// Returns when the data directory turns out to be rolled back. The node must restart then, see
+    /// [`prepare_rejoin`](super::prepare_rejoin).
     pub async fn rolled_back(&self) {
         self.rolled_back.cancelled().await;
     }
 
+    /// The applied state that the registry shows, even after Raft has stopped. `None` if no state was loaded yet.
     pub(super) fn applied(&self) -> Option<Arc<SharedAppliedState>> {
         self.applied.lock().clone()
     }
 
     /// The running raft, or the reason why there is none.
     pub(super) fn running(&self) -> Result<Arc<RunningRaft>, String> {
-        match self.part() {
+        match self.participation() {
             Participation::Running(running) => Ok(running),
             Participation::Starting => Err(STARTING.into()),
             Participation::Waiting(why) | Participation::Broken(why) => Err(why),
@@ -376,7 +391,7 @@ impl RunningRaft {
         Some((id, metrics.membership_config.get_node(&id).cloned()?))
     }
 
-    /// Returns when this node learns of a leader other than this one.
+    /// Returns when this node learns of a leader whose member id differs from `than`.
     pub(super) async fn another_leads(&self, than: u64) {
         // Unlike `metrics()`, these do not change with each log entry.
         let mut changes = self.raft.server_metrics();

@@ -6,8 +6,8 @@
 //! - `used`: the store exists. If it is missing now, somebody deleted it, and the node must not vote.
 //! - `recovering`: `roster cluster recover` has not finished.
 //!
-//! The file `disk` has the disk id: 128 random bits that are drawn once for each directory. If somebody empties the whole
-//! directory, the node gets another disk id and joins as another member.
+//! The file `disk` has the disk id: 128 random bits that are drawn once for each directory. If somebody empties the
+//! whole directory, the node gets another disk id and joins as another member.
 
 use std::{
     fs, io,
@@ -16,7 +16,7 @@ use std::{
 };
 
 use roster_model::NodeId;
-use roster_runtime::{draw_bits, durable};
+use roster_runtime::{durable, random_bits};
 use roster_wire::{
     peer::{MessageError, decode_node, encode_node},
     proto::raft as proto,
@@ -110,11 +110,12 @@ impl IdentityFile {
             let id = durable::unseal(&line).and_then(|line| line.strip_prefix("roster-raft-disk 1 ")?.parse().ok());
             return id.ok_or(MemberIdentityError::Damaged { path });
         }
-        let id = NodeId(draw_bits().map_err(|error| failed(io::Error::other(error)))?);
+        let id = NodeId(random_bits().map_err(|error| failed(io::Error::other(error)))?);
         self.replace(DISK, &format!("roster-raft-disk 1 {id}")).map_err(failed)?;
         Ok(id)
     }
 
+    /// Reads which member of which group this node is. `None` if there is no identity file.
     pub(super) fn load(&self) -> Result<Option<MemberIdentity>, MemberIdentityError> {
         Ok(self.read()?.map(|(identity, _)| identity))
     }
@@ -137,6 +138,7 @@ impl IdentityFile {
         }
     }
 
+    /// Reads the identity and the stage of the store. `None` if there is no identity file.
     fn read(&self) -> Result<Option<(MemberIdentity, Stage)>, MemberIdentityError> {
         let line = durable::read(&self.path()).map_err(|cause| self.failed(cause))?;
         line.map(|line| parse(&line).ok_or_else(|| MemberIdentityError::Damaged { path: self.path() })).transpose()
@@ -160,15 +162,17 @@ impl IdentityFile {
         self.write(identity, Stage::Recovering)
     }
 
+    /// Atomically replaces the identity file. Durable when this returns.
     fn write(&self, identity: MemberIdentity, stage: Stage) -> Result<(), MemberIdentityError> {
         let (_, stage) = Stage::ALL[stage as usize];
-        let says = format!("roster-raft-identity 1 {:032x} {} {stage}", identity.group, identity.id);
-        self.replace(NAME, &says).map_err(|cause| self.failed(cause))
+        let text = format!("roster-raft-identity 1 {:032x} {} {stage}", identity.group, identity.id);
+        self.replace(NAME, &text).map_err(|cause| self.failed(cause))
     }
 
-    fn replace(&self, name: &str, says: &str) -> io::Result<()> {
+    /// Atomically replaces the file `name` by one line of text with a checksum. Creates the directory if necessary.
+    fn replace(&self, name: &str, text: &str) -> io::Result<()> {
         fs::create_dir_all(&self.dir)?;
-        durable::replace(&self.dir, name, |file| file.write_all(durable::seal(says).as_bytes()))
+        durable::replace(&self.dir, name, |file| file.write_all(durable::seal(text).as_bytes()))
     }
 
     /// Records that the group removed this node. Its member id is never used again.
@@ -184,11 +188,14 @@ impl IdentityFile {
     }
 }
 
+/// Parses the line of an identity file. `None` if it is damaged.
 fn parse(line: &[u8]) -> Option<(MemberIdentity, Stage)> {
     let mut parts = durable::unseal(line)?.strip_prefix("roster-raft-identity 1 ")?.split(' ');
-    let (group, id, says) = (parts.next()?, parts.next()?, parts.next()?);
+    let group = parts.next()?;
+    let id = parts.next()?;
+    let text = parts.next()?;
     let identity = MemberIdentity { group: u128::from_str_radix(group, 16).ok()?, id: id.parse().ok()? };
-    let (stage, _) = Stage::ALL.into_iter().find(|(_, name)| *name == says)?;
+    let (stage, _) = Stage::ALL.into_iter().find(|(_, name)| *name == text)?;
     Some((identity, stage))
 }
 

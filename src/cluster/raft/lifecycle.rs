@@ -1,7 +1,7 @@
 //! Starts, watches and stops raft.
 //!
-//! Raft runs on a thread of its own, so that pushes to many subscribers never delay its heartbeats. If the store fails, only
-//! raft stops: the node goes on as a read replica, and ephemeral instances are not affected.
+//! Raft runs on a thread of its own, so that pushes to many subscribers never delay its heartbeats. If the store fails,
+//! only raft stops: the node goes on as a read replica, and ephemeral instances are not affected.
 
 use std::{collections::BTreeMap, io, path::Path, sync::Arc, thread, time::Duration};
 
@@ -12,10 +12,12 @@ use openraft_rt::deterministic_rng::DeterministicRng;
 use openraft_rt_tokio::TokioRuntime;
 use parking_lot::Mutex;
 use roster_engine::node::Input;
+use roster_model::CommittedChange;
 use roster_runtime::{Runtime, release_memory};
 use tokio::{runtime::Builder, sync::oneshot};
-use tokio_util::sync::CancellationToken;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
+use super::state_machine::ChangeListener;
 use crate::raft::{
     GroupProblem,
     applied::SharedAppliedState,
@@ -24,13 +26,13 @@ use crate::raft::{
     identity::MemberIdentity,
     network::Network,
     quarantine,
-    store::{DAMAGE_ADVICE, Store},
+    store::{DAMAGE_ADVICE, Store, StoreError},
     types::{RaftMember, RaftMetrics, TypeConfig},
 };
 
 /// How long the start of the server waits until the stored data is read.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(60);
-/// The most changes that are given to the registry under one lock.
+/// The maximum number of changes that are given to the registry under one lock.
 const CHANGES: usize = 512;
 /// Name of a record in the store. It is missing in a store that was emptied.
 const OWNED: &str = "owned";
@@ -55,9 +57,11 @@ pub(super) enum StopReason {
 }
 
 impl Group {
-    /// Starts a thread that runs raft until `stop` is cancelled. The future ends with the thread, and panics if the thread does.
+    /// Starts a thread that runs raft until `stop` is cancelled. The future ends with the thread, and panics if the
+    /// thread does.
     pub fn spawn(self: &Arc<Self>, stop: CancellationToken) -> io::Result<BoxFuture<'static, ()>> {
-        let (group, (sender, ended)) = (self.clone(), oneshot::channel());
+        let group = self.clone();
+        let (sender, ended) = oneshot::channel();
         thread::Builder::new().name("raft".into()).spawn(move || {
             let runtime = Builder::new_current_thread().on_thread_park(release_memory).enable_all().build();
             let result = runtime.map(|runtime| runtime.block_on(group.run(stop)));
@@ -88,9 +92,10 @@ impl Group {
         DeterministicRng::<TokioRuntime>::scope(seed, run).await;
     }
 
-    /// Returns when the registry shows the stored state, or when there is none.
+    /// Waits until the registry shows the stored state, or it is clear that there is none. Gives up with a warning
+    /// after a minute. A node that is the only voter also waits briefly until it has caught up.
     pub async fn loaded(&self) {
-        let mut part = self.watch_part();
+        let mut part = self.watch_participation();
         let is_loaded = |part: &Participation| !matches!(part, Participation::Starting);
         // Only `is_err` is kept: the value itself would lock the part.
         if tokio::time::timeout(LOAD_TIMEOUT, part.wait_for(is_loaded)).await.is_err() {
@@ -120,11 +125,11 @@ impl Group {
             let Some(identity) = identity else {
                 if self.identity_file().is_retired() {
                     self.set_recovering(false);
-                    self.set_part(Participation::Removed);
+                    self.set_participation(Participation::Removed);
                     return Ok(());
                 }
                 // From now on this node tells others that it has no data.
-                self.set_part(Participation::Waiting("this node does not belong to a group yet".into()));
+                self.set_participation(Participation::Waiting("this node does not belong to a group yet".into()));
                 tokio::select! {
                     () = stop.cancelled() => return Ok(()),
                     () = self.identity_changed.notified() => continue,
@@ -142,11 +147,11 @@ impl Group {
             let end = self.run_member(&running, stop).await;
             // Change the part first, so that nobody uses raft while it stops.
             match &end {
-                StopReason::Stopped => self.set_part(Participation::Waiting("this node is stopping".into())),
+                StopReason::Stopped => self.set_participation(Participation::Waiting("this node is stopping".into())),
                 StopReason::IdentityChanged => {
-                    self.set_part(Participation::Waiting("this node is becoming another member".into()));
+                    self.set_participation(Participation::Waiting("this node is becoming another member".into()));
                 }
-                StopReason::Broken(why) => self.set_part(Participation::Broken(why.clone())),
+                StopReason::Broken(why) => self.set_participation(Participation::Broken(why.clone())),
                 StopReason::Removed => self.set_removed(),
                 StopReason::RolledBack => self.set_rolled_back(&running),
                 StopReason::Diverged => self.set_diverged(),
@@ -175,47 +180,57 @@ impl Group {
         }
     }
 
+    /// Handles a data directory that has lost acknowledged entries: refuses persistent data, marks the directory for
+    /// quarantine, and asks the server to restart, so that the node joins as a new member.
     fn set_rolled_back(&self, running: &RunningRaft) {
         const WHY: &str = "this node lacks entries that it has acknowledged, so its data directory was rolled back";
         self.set_refusal(Some(WHY));
         match quarantine::mark_rolled_back(&self.bootstrap.dir, &running.other_addresses()) {
             Ok(()) => {
                 tracing::warn!("{WHY}; it restarts, keeps that copy, and joins as a new member");
-                self.set_part(Participation::Waiting(WHY.into()));
+                self.set_participation(Participation::Waiting(WHY.into()));
                 self.rolled_back.cancel();
             }
             Err(error) => self.set_broken(format!("{WHY}, and it cannot be set aside: {error}")),
         }
     }
 
+    /// Takes this node out of Raft because its data differs from that of the quorum, and marks the directory so that a
+    /// restart does not undo that.
     fn set_diverged(&self) {
         self.set_problems(vec![GroupProblem::Diverged]);
         if let Err(error) = quarantine::mark_diverged(&self.bootstrap.dir) {
             tracing::error!(%error, "cannot store that the data has diverged; after a restart this node must find out again");
         }
-        self.set_part(Participation::Broken(GroupProblem::Diverged.to_string()));
+        self.set_participation(Participation::Broken(GroupProblem::Diverged.to_string()));
     }
 
+    /// Logs and records that Raft has failed on this node until its next restart.
     fn set_broken(&self, why: String) {
         tracing::error!(
             why,
             "persistent instances cannot be changed through this node any more; ephemeral instances are not affected"
         );
-        self.set_part(Participation::Broken(why));
+        self.set_participation(Participation::Broken(why));
     }
 
+    /// Records, also on disk, that the group has removed this node, so that it never acts as that member again.
     pub(super) fn set_removed(&self) {
         tracing::warn!("the group removed this node; it needs a new data directory to join again");
         if let Err(error) = self.identity_file().retire() {
             tracing::error!(%error, "cannot store that this node was removed; after a restart it would not know");
         }
-        self.set_part(Participation::Removed);
+        self.set_participation(Participation::Removed);
     }
 
     /// Opens and checks the store, and gives its state to the registry.
     async fn open_store(&self, identity: MemberIdentity) -> Result<Store, String> {
         let medium = self.medium.clone();
         let opened = off_thread(move || medium.open()).await;
+        if let Ok(Err(error @ StoreError::Stuck { .. })) = &opened {
+            // The first error is enough.
+            let _ = self.stuck_store.set(error.clone());
+        }
         let store = opened.map_err(|panic| panic.to_string())?.map_err(|error| error.to_string())?;
         self.check_store(identity, &store).await?;
         self.show(&store.shared());
@@ -223,8 +238,10 @@ impl Group {
         Ok(store)
     }
 
+    /// Starts openraft on an open store as the member `identity`, and makes it available to requests.
     async fn start(&self, identity: MemberIdentity, store: &Store) -> Result<Arc<RunningRaft>, String> {
-        let (shared, signals) = (store.shared(), Arc::<RaftSignals>::default());
+        let shared = store.shared();
+        let signals = Arc::<RaftSignals>::default();
         let network = Network {
             control: self.control.clone(),
             signals: signals.clone(),
@@ -234,18 +251,16 @@ impl Group {
         let config = Arc::new(config(&self.settings, identity).validate().map_err(|error| error.to_string())?);
         let runtime = self.runtime.clone();
         let state_machine_dropped = CancellationToken::new();
-        let guard = state_machine_dropped.clone().drop_guard();
-        let machine = store.state_machine(Arc::new(move |changes| {
-            let _owned_by_listener = &guard;
-            runtime.committed(changes);
-        }));
+        let listener = RegistryListener { runtime, _dropped: state_machine_dropped.clone().drop_guard() };
+        let machine = store.state_machine(Arc::new(listener));
         let raft = Raft::new(identity.id, config, network, store.log(), machine).await;
         let raft = raft.map_err(|error| error.to_string())?;
         if is_only_voter(&shared, identity.id) {
             // Lead at once instead of waiting for the election timeout.
             raft.trigger().elect(false).await.map_err(|error| error.to_string())?;
         }
-        let (snapshots, log) = (store.snapshots(), store.log());
+        let snapshots = store.snapshots();
+        let log = store.log();
         let running = Arc::new(RunningRaft {
             raft,
             identity,
@@ -257,13 +272,15 @@ impl Group {
             foreign_nodes: Mutex::default(),
             state_machine_dropped,
         });
-        self.set_part(Participation::Running(running.clone()));
+        self.set_participation(Participation::Running(running.clone()));
         Ok(running)
     }
 
-    /// Fails if somebody emptied the store: the node may have forgotten its votes.
+    /// Fails if the store was in use but has been emptied, because the node may have forgotten its votes. On first use,
+    /// writes the marks in the store and in the identity file by which that is detected.
     async fn check_store(&self, identity: MemberIdentity, store: &Store) -> Result<(), String> {
-        let (file, text) = (self.identity_file(), |error: &dyn std::fmt::Display| error.to_string());
+        let file = self.identity_file();
+        let text = |error: &dyn std::fmt::Display| error.to_string();
         let is_owned = store.value(OWNED).map_err(|error| text(&error))?.is_some();
         if file.is_used().map_err(|error| text(&error))? {
             return if is_owned { Ok(()) } else { Err(emptied(&self.bootstrap.dir)) };
@@ -336,7 +353,8 @@ impl Group {
                 return StopReason::Removed;
             }
             was_member |= is_member;
-            // A leader without followers needs no heartbeats and no elections. They would be half of what an idle node does.
+            // A leader without followers needs no heartbeats and no elections. They would be half of what an idle node
+            // does.
             let needs_ticks = members.len() != 1 || metrics.state != ServerState::Leader;
             if ticks != needs_ticks {
                 ticks = needs_ticks;
@@ -362,7 +380,8 @@ impl Group {
         }
     }
 
-    /// The members of the raft group are also the members of the cluster. A former address of this node is no other member.
+    /// Makes the Raft members the members for Distro too: connects to new ones, and drops the connections to removed
+    /// ones. Uses this node's current address instead of its stored one, so that it does not dial itself.
     pub(super) fn set_cluster_members(&self, members: &BTreeMap<u64, RaftMember>) {
         let address =
             |member: &RaftMember| if member.node == self.disk_id { self.address() } else { member.address.clone() };
@@ -376,21 +395,41 @@ impl Group {
     }
 }
 
+/// Gives applied changes to the registry.
+struct RegistryListener {
+    runtime: Arc<Runtime>,
+    _dropped: DropGuard,
+}
+
+#[tonic::async_trait]
+impl ChangeListener for RegistryListener {
+    fn show(&self, changes: Vec<CommittedChange>) {
+        self.runtime.committed(changes);
+    }
+
+    async fn show_without_blocking(&self, changes: Vec<CommittedChange>) {
+        self.runtime.committed_without_blocking(changes).await;
+    }
+}
+
 fn is_only_voter(shared: &SharedAppliedState, id: u64) -> bool {
     shared.current().meta.last_membership.voter_ids().eq([id])
 }
 
+/// The error message for a store that was emptied although this node has been a member.
 fn emptied(dir: &Path) -> String {
     format!("the store in {} was emptied, so this node has forgotten its votes. {DAMAGE_ADVICE}", dir.display())
 }
 
-/// A node goes on after an error of the disk, but not after a bug.
+/// Converts a fatal error of openraft into the reason for stopping. Panics if openraft has panicked: a node goes on
+/// after an error of the disk, but not after a bug.
 fn failure(fatal: &Fatal<TypeConfig>) -> StopReason {
     assert!(!matches!(fatal, Fatal::Panicked), "a task of openraft has panicked");
     StopReason::Broken(fatal.to_string())
 }
 
 impl RunningRaft {
+    /// Stops openraft, waits until it applies nothing more, and records the end of the log in the witness file.
     async fn shut_down(&self) {
         // It never returns an error.
         let _ = self.raft.shutdown().await;
@@ -401,12 +440,13 @@ impl RunningRaft {
     }
 }
 
-/// Gives the node an input that it never refuses.
+/// Passes an input to the engine that the engine never refuses. A refusal is ignored, but panics in debug builds.
 pub(super) fn feed_node(runtime: &Runtime, input: Input) {
     let answer = runtime.handle(input);
     debug_assert!(answer.is_ok(), "the node refused {answer:?}");
 }
 
+/// Translates Roster's Raft settings into the configuration of openraft for this member.
 fn config(settings: &RaftSettings, identity: MemberIdentity) -> Config {
     // Writing a snapshot takes a core for a while, so not all members write theirs at the same log entry.
     let snapshot_entries = settings.snapshot_entries + settings.snapshot_entries / 8 * (identity.id % 4);

@@ -1,7 +1,7 @@
 //! Changes of the members. The leader makes them, one at a time.
 //!
-//! A change has one deadline, which the leader is told. The node that asks waits a little longer than the leader works, so
-//! nobody is told that a change failed while it still goes on. If the outcome is not known, the caller is told so.
+//! A change has one deadline, which the leader is told. The node that asks waits a little longer than the leader works,
+//! so nobody is told that a change failed while it still goes on. If the outcome is not known, the caller is told so.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -27,7 +27,7 @@ use crate::raft::{
 
 /// How much longer than the leader another node waits for the leader's answer.
 pub(super) const ANSWER_MARGIN: Duration = Duration::from_secs(1);
-/// How long a majority may take to commit a new membership.
+/// How long a quorum may take to commit a new membership.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a transfer of leadership may take, and how long one attempt.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(8);
@@ -40,7 +40,8 @@ const BUSY_TIMEOUT: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(100);
 /// Pause before each try to finish a change of voters that was interrupted.
 const JOINT_PAUSE: Duration = Duration::from_secs(1);
-/// Initial members have ids below 1000. A node that joins gets 1000 plus the index of a log entry, so no id is ever used twice.
+/// Initial members have ids below 1000. A node that joins gets 1000 plus the index of a log entry, so no id is ever
+/// used twice.
 const FIRST_JOINED_ID: u64 = 1_000;
 
 impl Group {
@@ -71,8 +72,8 @@ impl Group {
         }
     }
 
-    /// Makes another member the leader if this node leads. To be called before the node stops, so that the group need not wait
-    /// for an election.
+    /// If this node leads and another member is up, tries for up to 2 s to transfer the leadership. A failure is only
+    /// logged. Call it before the node stops, so that the group need not wait for an election.
     pub async fn hand_over(&self) {
         if self.members_up().is_empty() {
             return;
@@ -86,7 +87,9 @@ impl Group {
         }
     }
 
-    /// Changes the members if this node leads. May take a few seconds longer than `deadline` if that is near.
+    /// As the leader: makes a change of the members, one at a time, and returns the id of the affected member. Other
+    /// nodes fail with `NotLeader`. Once begun, the change goes on even if the caller stops waiting. `deadline` only
+    /// limits how long a joining node may catch up, so the call may end later.
     pub(super) async fn change_here(&self, change: Change, deadline: Instant) -> Result<u64, MemberChangeError> {
         let running = self.running()?;
         if running.leader().is_none_or(|(id, _)| id != running.identity.id) {
@@ -94,8 +97,8 @@ impl Group {
         }
         let lock = timeout(BUSY_TIMEOUT, self.changing_members.clone().lock_owned()).await;
         let lock = lock.map_err(|_| MemberChangeError::refused("the members are being changed already"))?;
-        // A task of its own finishes the change even if the caller stops waiting. A joining node stops waiting as soon as it gets
-        // its identity.
+        // A task of its own finishes the change even if the caller stops waiting. A joining node stops waiting as soon
+        // as it gets its identity.
         let group = self.arc();
         let done = tokio::spawn(async move {
             let _lock = lock;
@@ -110,8 +113,9 @@ impl Group {
 
     /// Finishes changes of voters that were left half done, whenever this node leads. Never returns.
     ///
-    /// Openraft writes the second entry of a change only for a caller that still waits at the same leader. Until then the
-    /// configuration is joint: it also needs a majority of the former voters, and so may not survive the loss of one node.
+    /// Openraft writes the second entry of a change only for a caller that still waits at the same leader. Until then
+    /// the configuration is joint: it also needs a quorum of the former voters, and so may not survive the loss of one
+    /// node.
     pub(super) async fn leave_joint_configurations(&self, running: &RunningRaft) {
         let is_due =
             |metrics: &RaftMetrics| metrics.state.is_leader() && metrics.membership_config.get_joint_config().len() > 1;
@@ -130,13 +134,16 @@ impl Group {
         }
     }
 
-    /// Addresses of the members that are up. A dead member may have the whole log and still cannot lead.
+    /// The main addresses of the other members that the failure detector sees as up, and that so could take over as
+    /// leader.
     fn members_up(&self) -> BTreeSet<CompactString> {
         let cluster = self.runtime.cluster();
         let up = cluster.peers.iter().filter(|peer| peer.state == MemberState::Up);
-        up.map(|peer| peer.told.clone()).collect()
+        up.map(|peer| peer.listed_address.clone()).collect()
     }
 
+    /// As the leader: adds the node at `address` as a learner, waits until it has the log, and makes it a voter. A
+    /// former member at that address is removed first. Returns the id of the new member.
     async fn join(
         &self,
         running: &Arc<RunningRaft>,
@@ -176,19 +183,20 @@ impl Group {
         Ok(id)
     }
 
-    /// Adds a member without a vote.
+    /// As the leader: adds a learner, without waiting for it to catch up, and returns its new member id. First commits
+    /// a blank entry, whose index makes the id unique.
     async fn add(&self, running: &Arc<RunningRaft>, member: RaftMember) -> Result<u64, MemberChangeError> {
         let blank = timeout(COMMIT_TIMEOUT, running.raft.write_blank()).await;
-        let blank = blank.map_err(|_| MemberChangeError::no_majority())?.map_err(MemberChangeError::of_write)?;
+        let blank = blank.map_err(|_| MemberChangeError::no_quorum())?.map_err(MemberChangeError::of_write)?;
         let id = FIRST_JOINED_ID + blank.log_id.index;
         let added = timeout(COMMIT_TIMEOUT, running.raft.add_learner(id, member, false)).await;
-        added.map_err(|_| MemberChangeError::no_majority())?.map_err(MemberChangeError::of_write)?;
+        added.map_err(|_| MemberChangeError::no_quorum())?.map_err(MemberChangeError::of_write)?;
         Ok(id)
     }
 
-    /// Waits until a member without a vote has received all entries that were in the log before. A vote for a node that is dead,
-    /// or still empty, could cost the group its majority. Stops early enough before the deadline to make the member a voter, or
-    /// to remove it again.
+    /// Waits until the learner `id` has all entries that are in the log now, because a dead or empty voter could cost
+    /// the group its quorum. Gives up shortly before `deadline`. Then a learner that still answers stays (`Unknown`),
+    /// and any other is removed (`Refused`). Also returns `Ok` if this node no longer leads.
     async fn wait_until_up_to_date(
         &self,
         running: &RunningRaft,
@@ -202,8 +210,8 @@ impl Group {
             // Without this entry, this node does not lead any more, and the next change fails.
             metrics.replication.is_none() || matched >= last
         };
-        let patience = (deadline - COMMIT_TIMEOUT).saturating_duration_since(Instant::now());
-        if running.raft.wait(Some(patience)).metrics(has_all, "the new member has the whole log").await.is_ok() {
+        let time_limit = (deadline - COMMIT_TIMEOUT).saturating_duration_since(Instant::now());
+        if running.raft.wait(Some(time_limit)).metrics(has_all, "the new member has the whole log").await.is_ok() {
             return Ok(());
         }
         if self.node_at(address).await.is_ok_and(|node| node.is_member(running.identity.group, id)) {
@@ -217,10 +225,11 @@ impl Group {
         Err(MemberChangeError::Refused(why.into()))
     }
 
-    /// Refuses to remove a voter unless a majority is alive both with it and without it. Such a change could never be committed,
-    /// and no later write either.
+    /// Refuses to remove a voter unless a quorum is alive both with it and without it. Such a change could never be
+    /// committed, and no later write either.
     async fn check_quorum_without(&self, running: &RunningRaft, removed: u64) -> Result<(), MemberChangeError> {
-        let (own, members) = (running.identity, running.members());
+        let own = running.identity;
+        let members = running.members();
         let voters: BTreeSet<u64> = members.voter_ids().collect();
         let remaining = &voters - &BTreeSet::from([removed]);
         if remaining.is_empty() {
@@ -241,17 +250,18 @@ impl Group {
                     dead.join(", ")
                 )));
             };
-            alive.extend(
-                answer
-                    .ok()
-                    .and_then(|node| node.identity)
-                    .filter(|theirs| theirs.group == own.group)
-                    .map(|theirs| theirs.id),
-            );
+            if let Ok(node) = answer
+                && let Some(theirs) = node.identity
+                && theirs.group == own.group
+            {
+                alive.insert(theirs.id);
+            }
         }
         Ok(())
     }
 
+    /// As the leader: removes the member at `address`, unless that would leave no live quorum. To remove itself, the
+    /// leader hands over and returns `NotLeader`, so that the caller asks its successor.
     async fn leave(&self, running: &Arc<RunningRaft>, address: &str) -> Result<u64, MemberChangeError> {
         let (id, _) = running.member_at(address).ok_or_else(|| MemberChangeError::no_member(address))?;
         self.check_quorum_without(running, id).await?;
@@ -265,7 +275,8 @@ impl Group {
         Ok(id)
     }
 
-    /// Makes another member the leader: the one at `address`, or the most up-to-date one if that is empty.
+    /// As the leader: transfers the leadership to the member at `address`, or to the most up-to-date voter if that is
+    /// empty. Waits for the result, and returns the id of the new leader. A transfer to this node itself does nothing.
     async fn transfer(&self, running: &Arc<RunningRaft>, address: &str) -> Result<u64, MemberChangeError> {
         let to = if address.is_empty() {
             running
@@ -285,7 +296,8 @@ impl Group {
             answered.map_err(|why| MemberChangeError::Refused(format!("{address} cannot lead: {why}")))?;
         }
         let deadline = Instant::now() + TRANSFER_TIMEOUT;
-        // A member that lacks the newest log entries does not take over. Writes go on meanwhile, so this may take several attempts.
+        // A member that lacks the newest log entries does not take over. Writes go on meanwhile, so this may take
+        // several attempts.
         while running.leader().is_some_and(|(id, _)| id == own) && Instant::now() < deadline {
             running.raft.trigger().transfer_leader(to).await.map_err(MemberChangeError::refused)?;
             let moved = |metrics: &RaftMetrics| metrics.current_leader.is_some_and(|leader| leader != own);
@@ -329,6 +341,7 @@ impl RunningRaft {
         best.map(|(id, _)| id)
     }
 
+    /// Removes a voter or a learner from the group, and waits until that is committed.
     async fn remove(&self, id: u64) -> Result<(), MemberChangeError> {
         self.commit_members(if self.metrics().membership_config.voter_ids().any(|voter| voter == id) {
             ChangeMembers::RemoveVoters(BTreeSet::from([id]))
@@ -338,10 +351,12 @@ impl RunningRaft {
         .await
     }
 
+    /// Proposes a change of the members and waits until it is committed. The error is `Unknown` if the change may still
+    /// take effect.
     async fn commit_members(&self, change: ChangeMembers<u64, RaftMember>) -> Result<(), MemberChangeError> {
         let before = *self.metrics().membership_config.log_id();
         let committed = timeout(COMMIT_TIMEOUT, self.raft.change_membership(change, false)).await;
-        let error = match committed.map_err(|_| MemberChangeError::no_majority())? {
+        let error = match committed.map_err(|_| MemberChangeError::no_quorum())? {
             Ok(_) => return Ok(()),
             Err(error) => MemberChangeError::of_write(error),
         };
@@ -388,7 +403,7 @@ impl MemberChangeError {
         }
     }
 
-    fn no_majority() -> Self {
+    fn no_quorum() -> Self {
         Self::Unknown("no majority of the members confirmed the change in time".into())
     }
 

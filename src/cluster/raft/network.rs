@@ -1,11 +1,11 @@
 //! The client side of the group's gRPC service: openraft's requests to other members.
 //!
-//! Openraft's timeouts are ignored, because they do not depend on the size of a request. A request fails when its connection
-//! carries no bytes any more (`peer/mod.rs`). Entries and snapshots have their own connections, so heartbeats and votes do not wait
-//! behind them.
+//! Openraft's timeouts are ignored, because they do not depend on the size of a request. A request fails when its
+//! connection carries no bytes any more (`peer/mod.rs`). Entries and snapshots have their own connections, so
+//! heartbeats and votes do not wait behind them.
 //!
-//! A new member does not know yet that it is one. It refuses the first request, and then gets its identity from the node that
-//! called it.
+//! A new member does not know yet that it is one. It refuses the first request, and then gets its identity from the
+//! node that called it.
 
 use std::{
     collections::BTreeMap,
@@ -56,7 +56,8 @@ pub(super) type MemberClient = RaftClient<Channel>;
 const PIECE_BYTES: usize = 256 * 1024;
 /// Pieces that are read from the disk ahead of the network.
 const PIECES: usize = 4;
-/// The timeout of a large request is this, and a millisecond for each byte. It only ends the wait for a member whose disk hangs.
+/// The timeout of a large request is this, and a millisecond for each byte. It only ends the wait for a member whose
+/// disk hangs.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The highest index that a member has acknowledged, with the vote of this node at that time.
@@ -105,7 +106,8 @@ impl MemberConnection {
         Some(self.target.encode())
     }
 
-    /// Sends a request of so many bytes on a connection of its own.
+    /// Sends entries or a snapshot on a separate connection, so that heartbeats do not wait behind them. The timeout
+    /// grows with the size `bytes`. The connection is reused, unless the request fails.
     async fn send_bulk<T, F>(&mut self, bytes: u64, request: impl FnOnce(MemberClient) -> F) -> Result<T, Status>
     where
         F: Future<Output = Result<tonic::Response<T>, Status>>,
@@ -117,7 +119,8 @@ impl MemberConnection {
         Ok(answer.into_inner())
     }
 
-    /// Turns each error into `Unreachable`, because openraft then pauses before it tries again.
+    /// Converts a gRPC result for openraft. Each error becomes `Unreachable`, so that openraft pauses before it
+    /// retries. If the other node does not know yet that it is this member, it is sent its identity.
     async fn finish<T>(&mut self, answer: Result<T, Status>) -> Result<T, RPCError<TypeConfig>> {
         if answer.as_ref().is_err_and(|status| status.code() == Code::FailedPrecondition) {
             Box::pin(self.assign_identity()).await;
@@ -125,7 +128,7 @@ impl MemberConnection {
         answer.map_err(unreachable)
     }
 
-    /// Tells a new member which member it is.
+    /// Sends a new member its group id and member id, without which it refuses Raft requests. A failure is only logged.
     async fn assign_identity(&mut self) {
         let request = proto::AssignRequest { identity: self.target(), node: Some(encode_node(self.member.node)) };
         let assign = |mut client: MemberClient| async move { client.assign(request).await };
@@ -140,9 +143,11 @@ impl MemberConnection {
         }
     }
 
-    /// Notes that the member has everything up to `last` on its disk.
+    /// Records the highest index that the member has acknowledged under this `vote`. Later append requests carry it, so
+    /// that the member notices if its disk was rolled back.
     fn acknowledge(&self, vote: Vote, last: Option<LogId>) {
-        let (mut known, new) = (self.acknowledged.lock(), last.map(|last| (vote, last.index)));
+        let mut known = self.acknowledged.lock();
+        let new = last.map(|last| (vote, last.index));
         if new > *known {
             *known = new;
         }
@@ -153,6 +158,7 @@ fn unreachable(status: impl std::error::Error + 'static) -> RPCError<TypeConfig>
     RPCError::Unreachable(Unreachable::new(&AnyError::new(&status)))
 }
 
+/// Reports an answer that cannot be decoded as `Unreachable`, so that openraft retries after a pause.
 fn illegible(illegal: &MessageError) -> RPCError<TypeConfig> {
     unreachable(io::Error::other(illegal.to_string()))
 }
@@ -246,6 +252,7 @@ impl RaftNetworkV2<TypeConfig> for MemberConnection {
 }
 
 impl MemberConnection {
+    /// Asks the member for its vote. With `pre`, only asks whether it would vote, which does not change its term.
     async fn request_vote(
         &mut self,
         rpc: VoteRequest<TypeConfig>,
@@ -265,6 +272,8 @@ impl MemberConnection {
         Ok(VoteResponse { vote, vote_granted: answer.granted, last_log_id: answer.last.map(decode_log_id) })
     }
 
+    /// Streams a snapshot to the member. If the member finds it damaged and the local file is damaged too, stops Raft
+    /// on this node.
     async fn send_snapshot(
         &mut self,
         vote: Vote,
@@ -292,8 +301,8 @@ impl MemberConnection {
     }
 }
 
-/// Streams the head and then the file. If the file cannot be read the stream ends early, and the receiver finds the snapshot
-/// incomplete.
+/// Streams the head and then the file. If the file cannot be read the stream ends early, and the receiver finds the
+/// snapshot incomplete.
 fn pieces(head: proto::SnapshotHead, file: SnapshotData) -> ReceiverStream<proto::SnapshotPiece> {
     let (sender, receiver) = mpsc::channel(PIECES);
     let send = async move {

@@ -1,7 +1,7 @@
 //! `roster cluster restore` and `roster cluster recover`: both change the store of a stopped node.
 //!
-//! Each makes a *new* group with the stopped node as its only member. Nodes of the old group refuse members of the new one, so
-//! there are never two halves of one group.
+//! Each makes a *new* group with the stopped node as its only member. Nodes of the old group refuse members of the new
+//! one, so there are never two halves of one group.
 
 use std::{
     path::{Path, PathBuf},
@@ -17,7 +17,7 @@ use openraft::{
 };
 use roster_engine::state_machine::State;
 use roster_model::{ClusterVersion, NodeId};
-use roster_runtime::{DataDir, DataDirError, draw_bits, durable};
+use roster_runtime::{DataDir, DataDirError, durable, random_bits};
 use thiserror::Error;
 
 use crate::raft::{
@@ -64,11 +64,11 @@ pub enum OfflineError {
     Membership(String),
 }
 
-/// Fills an empty data directory from a backup. Its node becomes the only member of a new group. Returns the number of restored
-/// things: persistent instances, services, namespaces, switches and so on.
+/// Fills an empty data directory from a backup. Its node becomes the only member of a new group. Returns the number of
+/// restored things: persistent instances, services, namespaces, switches and so on.
 ///
-/// Works in a directory beside the final one and renames it at the end. If it is interrupted, no node starts on the data
-/// directory until `restore` is run again.
+/// Works in a directory beside the final one and renames it at the end. If it is interrupted, no node starts on the
+/// data directory until `restore` is run again.
 pub fn restore<'a>(backup: &'a Path, data: &'a Path, address: &'a str) -> BoxFuture<'a, Result<usize, OfflineError>> {
     Box::pin(async move {
         let directory = DataDir::open(data)?;
@@ -102,7 +102,7 @@ async fn fill_beside(dir: &Path, state: State, address: &str) -> Result<PathBuf,
 
 /// Creates the store of a group with one member. The store is closed when this returns.
 async fn fill(dir: &Path, state: State, address: &str) -> Result<(), OfflineError> {
-    let identity = MemberIdentity { group: draw_bits()?, id: 1 };
+    let identity = MemberIdentity { group: random_bits()?, id: 1 };
     let store = Store::open(&dir.join("store"))?;
     let last = LogId::new(LeaderId { term: 1, node_id: identity.id }, 1);
     let members = alone(identity.id, address, IdentityFile::new(dir).disk_id()?)?;
@@ -118,7 +118,8 @@ async fn fill(dir: &Path, state: State, address: &str) -> Result<(), OfflineErro
     Ok(())
 }
 
-/// Makes a stopped node the only member of a new group, with all data that the node has. A dry run only describes the result.
+/// Makes a stopped node the only member of a new group, with all data that the node has. A dry run only describes the
+/// result.
 ///
 /// If files are damaged, it saves what it can read, says what is lost, and keeps the damaged files.
 ///
@@ -134,7 +135,7 @@ pub fn recover<'a>(data: &'a Path, address: &'a str, dry_run: bool) -> BoxFuture
         }
         let (identity, store) = match open_member(&dir) {
             Err(
-                OfflineError::Store(StoreError::Damaged { .. })
+                OfflineError::Store(StoreError::Damaged { .. } | StoreError::Stuck { .. })
                 | OfflineError::Identity(MemberIdentityError::Damaged { .. })
                 | OfflineError::Version(VersionFileError::Io(..)),
             ) => return recover_damaged(&dir, address, dry_run).await,
@@ -164,8 +165,8 @@ pub fn recover<'a>(data: &'a Path, address: &'a str, dry_run: bool) -> BoxFuture
         let vote = log.read_vote().await?.map_or(0, |vote| vote.leader_id.term);
         let leader = LeaderId { term: vote.max(end.leader_id.term) + 1, node_id: identity.id };
         let members = alone(identity.id, address, file.disk_id()?)?;
-        // From here on the log has the new members but the old group id. The node must not start like that: it would go on alone in
-        // the old group, beside the other members.
+        // From here on the log has the new members but the old group id. The node must not start like that: it would go
+        // on alone in the old group, beside the other members.
         file.begin_recovery(identity)?;
         log.save_vote(&Vote::new(leader.term, identity.id)).await?;
         let entry = Entry { log_id: LogId::new(leader, end.index + 1), payload: EntryPayload::Membership(members) };
@@ -174,7 +175,7 @@ pub fn recover<'a>(data: &'a Path, address: &'a str, dry_run: bool) -> BoxFuture
         durable.await.map_err(std::io::Error::other)??;
         log.update_witness().await?;
         quarantine::clear_marks(&dir)?;
-        file.store(MemberIdentity { group: draw_bits()?, ..identity })?;
+        file.store(MemberIdentity { group: random_bits()?, ..identity })?;
         Ok(format!("{summary}\n{RECOVERED}"))
     })
 }
@@ -182,7 +183,8 @@ pub fn recover<'a>(data: &'a Path, address: &'a str, dry_run: bool) -> BoxFuture
 /// Opens the store of a stopped member, with all the checks of a start.
 fn open_member(dir: &Path) -> Result<(MemberIdentity, Store), OfflineError> {
     check_version(dir, ClusterVersion::NEWEST)?;
-    let (file, store) = (IdentityFile::new(dir), dir.join("store"));
+    let file = IdentityFile::new(dir);
+    let store = dir.join("store");
     let Some(identity) = file.load()? else {
         return Err(if store.exists() {
             MemberIdentityError::Damaged { path: dir.to_owned() }.into()
@@ -194,7 +196,9 @@ fn open_member(dir: &Path) -> Result<(MemberIdentity, Store), OfflineError> {
     Ok((identity, OnDisk(store).open()?))
 }
 
-/// Replaces the damaged data in `dir` by a new group with all that can be read.
+/// Salvages what is readable of the damaged data in `dir`, and replaces it by a new group with only this node. The
+/// damaged files are moved to the quarantine directory. Returns a report of what is saved and lost. A dry run only
+/// reports.
 async fn recover_damaged(dir: &Path, address: &str, dry_run: bool) -> Result<String, OfflineError> {
     let saved = salvage(&dir.join("store"))?;
     let gaps: Vec<String> =
@@ -236,6 +240,7 @@ async fn recover_damaged(dir: &Path, address: &str, dry_run: bool) -> Result<Str
     Ok(lines.join("\n"))
 }
 
+/// A membership whose only member, and only voter, is this node.
 fn alone(id: u64, address: &str, node: NodeId) -> Result<Membership<u64, RaftMember>, OfflineError> {
     let member = RaftMember { address: CompactString::from(address), node };
     Membership::new(vec![[id].into()], std::collections::BTreeMap::from([(id, member)]))

@@ -1,7 +1,7 @@
 //! Sends the proposals of this node to the leader, in batches.
 //!
-//! A proposal that arrives while a request is under way waits for the next one (group commit). Under load the outbox then
-//! lingers, so that the callers that were just answered can join. Promises:
+//! A proposal that arrives while a request is under way waits for the next one (group commit). Under load the outbox
+//! then lingers, so that the callers that were just answered can join. Promises:
 //!
 //! - A proposal that is withdrawn before it is sent is never applied.
 //! - A proposal waits no longer than its deadline.
@@ -38,14 +38,15 @@ const GROUP: usize = 64;
 const LINGER_FROM: usize = 8;
 /// It lingers no longer than this, and no longer than the last request took.
 const LONGEST_LINGER: Duration = Duration::from_millis(5);
-/// The most proposals of one request.
+/// The maximum number of proposals of one request.
 const BATCH: usize = 256;
 /// A request gets no further proposal once it has this many bytes.
 const BATCH_BYTES: usize = 512 << 10;
-/// The most proposals that wait for a request. Beyond that callers get [`Attempt::Busy`].
+/// The maximum number of proposals that wait for a request. Beyond that callers get [`Attempt::Busy`].
 const WAITING: usize = 8_192;
-/// A leader with more uncommitted bytes takes no proposals. Otherwise callers could fill its disk faster than a slow link drains it.
-const UNCOMMITTED_BYTES: u64 = 8 << 20;
+/// A leader with more uncommitted bytes takes no proposals. Otherwise callers could fill its disk faster than a slow
+/// link drains it.
+pub const UNCOMMITTED_BYTES: u64 = 8 << 20;
 
 /// The proposals that wait, and how many requests are under way.
 #[derive(Default)]
@@ -74,17 +75,22 @@ struct QueuedProposal {
 }
 
 impl OutboxState {
-    /// A request with `count` proposals has its answer. Returns the deadline if the outbox lingers now.
+    /// Called when a request with `count` proposals was answered. Under load, delays the next request briefly, so that
+    /// the callers just answered can join it. Returns the end of that delay, if there is one.
     fn start_linger(&mut self, now: Instant, count: usize, took: Duration) -> Option<Instant> {
-        let (proposals, until) = (GROUP.min(count + self.waiting.len()), now + took.min(LONGEST_LINGER));
+        let proposals = GROUP.min(count + self.waiting.len());
+        let until = now + took.min(LONGEST_LINGER);
         (proposals >= LINGER_FROM).then(|| self.linger.insert(Linger { proposals, until }).until)
     }
 
-    /// The proposals of the next request. None if nothing waits, the outbox lingers, or enough requests are under way.
+    /// Takes the proposals for the next request to the leader, and counts that request as under way. Discards proposals
+    /// whose caller is gone. None if nothing waits, or the request should wait for more proposals or for earlier
+    /// requests.
     fn take_batch(&mut self, now: Instant) -> Option<Vec<QueuedProposal>> {
         self.linger.take_if(|linger| now >= linger.until || self.waiting.len() >= linger.proposals);
         let is_idle = self.under_way == 0 && self.linger.is_none();
-        let (mut batch, mut bytes) = (Vec::new(), 0);
+        let mut batch = Vec::new();
+        let mut bytes = 0;
         let may_send = is_idle || self.under_way < REQUESTS && self.waiting.len() >= GROUP;
         while may_send && batch.len() < BATCH && bytes < BATCH_BYTES {
             let Some(proposal) = self.waiting.pop_front() else { break };
@@ -109,7 +115,8 @@ impl Drop for InFlightGuard {
 }
 
 impl Group {
-    /// Sends a command to the leader and returns what came of it, at the deadline at the latest.
+    /// Queues a command for the next batch to the leader, and waits for the result, without retrying. Returns `Busy` if
+    /// the queue is full. At the deadline it returns `Refused` if the command was never sent, and otherwise `Unknown`.
     pub(super) async fn attempt(&self, command: &Bytes, deadline: Instant) -> Attempt {
         let (result, answer) = oneshot::channel();
         let number = {
@@ -149,6 +156,8 @@ impl Group {
         }
     }
 
+    /// Sends one batch to the leader and starts the next batch. Then waits until this node has applied the committed
+    /// proposals, and answers their callers.
     async fn send(self: Arc<Self>, batch: Vec<QueuedProposal>, under_way: InFlightGuard) {
         let deadline = batch.iter().map(|proposal| proposal.deadline).max().expect("a batch is not empty");
         let commands = batch.iter().map(|proposal| proposal.command.clone()).collect();
@@ -178,7 +187,8 @@ impl Group {
         }
     }
 
-    /// Waits until this node has applied all committed proposals of a batch.
+    /// Waits until this node has applied all committed proposals of a batch, but not past `deadline`. Returns at once
+    /// if Raft does not run.
     async fn wait_applied(&self, attempts: &[Attempt], deadline: Instant) {
         let index = |attempt: &Attempt| if let Attempt::Committed(_, index) = attempt { Some(*index) } else { None };
         let Some(last) = attempts.iter().filter_map(index).max() else { return };
@@ -188,16 +198,17 @@ impl Group {
         }
     }
 
-    /// Returns one result for each command, or one error that holds for all of them.
+    /// Proposes commands at the current leader, which may be this node. Returns one result for each command, or one
+    /// error that holds for all of them.
     async fn propose_to_leader(&self, commands: Vec<Bytes>, deadline: Instant) -> Result<Vec<Attempt>, Attempt> {
         let running = self.running().map_err(Attempt::Refused)?;
         let Some((id, leader)) = running.leader() else { return Err(Attempt::NotLeader(None)) };
-        let patience = deadline.saturating_duration_since(Instant::now());
+        let time_limit = deadline.saturating_duration_since(Instant::now());
         let proposed = async {
             if id == running.identity.id {
-                self.propose_as_leader(&running, commands, patience).await
+                self.propose_as_leader(&running, commands, time_limit).await
             } else {
-                self.forward_to_leader(&running, id, &leader, commands, patience).await
+                self.forward_to_leader(&running, id, &leader, commands, time_limit).await
             }
         };
         tokio::select! {
@@ -208,22 +219,24 @@ impl Group {
         }
     }
 
+    /// Sends commands to the leader on another node. An error tells whether they were certainly not proposed, or
+    /// whether that is unknown.
     async fn forward_to_leader(
         &self,
         running: &RunningRaft,
         id: u64,
         leader: &RaftMember,
         commands: Vec<Bytes>,
-        patience: Duration,
+        time_limit: Duration,
     ) -> Result<Vec<Attempt>, Attempt> {
         let mut client =
             self.clients.get(&leader.address).map_err(|status| Attempt::Refused(status.message().to_owned()))?;
         let count = commands.len();
         let target = Some(running.identity.of_member(id));
         let mut request =
-            Request::new(proto::ProposeRequest { target, commands, patience: patience.as_millis() as u64 });
-        request.set_timeout(patience);
-        let status = match timeout(patience, client.propose(request)).await {
+            Request::new(proto::ProposeRequest { target, commands, timeout: time_limit.as_millis() as u64 });
+        request.set_timeout(time_limit);
+        let status = match timeout(time_limit, client.propose(request)).await {
             Err(_) => return Err(Attempt::Unknown("the leader did not answer in time".into())),
             Ok(Err(status)) => status,
             Ok(Ok(answer)) => return decode_answer(answer.into_inner(), count),
@@ -243,13 +256,13 @@ impl Group {
         }
     }
 
-    /// Proposes commands that another node sent. Refuses those that this version cannot decode, because an entry that a node
-    /// cannot decode ends its part in the group.
+    /// Proposes commands that another node sent. Refuses those that this version cannot decode, because an entry that a
+    /// node cannot decode ends its part in the group.
     pub(super) async fn propose_for_another(
         &self,
         running: &RunningRaft,
         commands: Vec<Bytes>,
-        patience: Duration,
+        time_limit: Duration,
     ) -> Vec<Attempt> {
         let mut accepted = Vec::new();
         let refused: Vec<Option<Attempt>> = commands
@@ -263,18 +276,20 @@ impl Group {
             })
             .collect();
         let count = accepted.len();
-        let attempts = self.propose_as_leader(running, accepted, patience).await;
+        let attempts = self.propose_as_leader(running, accepted, time_limit).await;
         let mut attempts = attempts.unwrap_or_else(|all| vec![all; count]).into_iter();
         let of_accepted = |refused: Option<Attempt>| refused.or_else(|| attempts.next()).expect("one for each command");
         refused.into_iter().map(of_accepted).collect()
     }
 
-    /// Writes commands to the log. If this node does not lead, each gets [`Attempt::NotLeader`].
+    /// Appends commands to the log, and waits up to `time_limit` until they are committed. Returns one result for each:
+    /// `NotLeader` if this node does not lead, and `Unknown` if the time ran out. Fails with `Busy`, proposing nothing,
+    /// if too many proposals or bytes are uncommitted.
     async fn propose_as_leader(
         &self,
         running: &RunningRaft,
         commands: Vec<Bytes>,
-        patience: Duration,
+        time_limit: Duration,
     ) -> Result<Vec<Attempt>, Attempt> {
         let count = commands.len();
         if count == 0 {
@@ -307,7 +322,7 @@ impl Group {
             }
             Ok::<_, openraft::errors::Fatal<_>>(())
         };
-        let rest = match timeout(patience, writing).await {
+        let rest = match timeout(time_limit, writing).await {
             Ok(Ok(())) => "raft did not answer".into(),
             Ok(Err(fatal)) => fatal.to_string(),
             Err(_) => "no majority of the members confirmed the change in time".into(),

@@ -1,4 +1,5 @@
-//! What can be wrong with a member, and what its operator can do. The log, refusals, metrics and `roster doctor` all use this.
+//! What can be wrong with a member, and what its operator can do. The log, refusals, metrics and `roster doctor` all
+//! use this.
 
 use std::{fmt, path::PathBuf};
 
@@ -6,7 +7,8 @@ use compact_str::CompactString;
 use roster_model::{Language, phrase};
 use strum::{IntoStaticStr, VariantNames};
 
-/// A problem that a node has found by itself. Causes come before their consequences. Lists have the main addresses of nodes.
+/// A problem that a node has found by itself. Causes come before their consequences. Lists have the main addresses of
+/// nodes.
 #[derive(Clone, Debug, PartialEq, Eq, IntoStaticStr, VariantNames)]
 #[strum(serialize_all = "snake_case")]
 pub enum GroupProblem {
@@ -14,7 +16,8 @@ pub enum GroupProblem {
     Diverged,
     /// The data of these members differs from that of this node, and no majority decides who is right.
     StatesDiffer(Vec<CompactString>),
-    /// These configured nodes belong to another group, and the group of this node has no majority of the configured nodes.
+    /// These configured nodes belong to another group, and the group of this node has no majority of the configured
+    /// nodes.
     SeparateCluster(Vec<CompactString>),
     /// These configured nodes belong to another group, but the group of this node has the majority.
     ForeignNodes(Vec<CompactString>),

@@ -34,6 +34,7 @@ impl ProposalIds {
         Self { run_id, pending: Mutex::default() }
     }
 
+    /// Allocates the id of a new proposal. It counts as pending until the result is dropped.
     pub(super) fn next(&self) -> PendingId<'_> {
         let mut pending = self.pending.lock();
         let number = pending.next;

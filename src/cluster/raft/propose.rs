@@ -1,11 +1,12 @@
-//! The write path: this node validates a change, the leader commits it, and the caller is answered when this node has applied
-//! it.
+//! The write path: this node validates a change, the leader commits it, and the caller is answered when this node has
+//! applied it.
 //!
 //! The node repeats the proposal until the deadline, through elections and lost answers. Promises:
 //!
-//! - A proposal is applied at most once. Its id is part of the log entry, and the state machine remembers which ids it applied.
-//! - If the caller is told that nothing changed, then nothing did and nothing will. Otherwise the caller is told that the
-//!   outcome is unknown.
+//! - A proposal is applied at most once. Its id is part of the log entry, and the state machine remembers which ids it
+//!   applied.
+//! - If the caller is told that nothing changed, then nothing did and nothing will. Otherwise the caller is told that
+//!   the outcome is unknown.
 
 use std::{fmt, sync::Arc, time::Duration};
 
@@ -43,7 +44,8 @@ const LONGEST_PAUSE: Duration = Duration::from_millis(100);
 /// Timeout of one request to the leader. A live leader answers much faster.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(1_000);
 
-/// For so many bytes, a proposal may take one more millisecond. The largest config gets 21 s, within the default `http_timeout`.
+/// For so many bytes, a proposal may take one more millisecond. The largest config gets 21 s, within the default
+/// `http_timeout`.
 const BYTES_PER_MILLISECOND: u64 = 50;
 /// Why a node refuses a request while it lacks committed changes.
 const BEHIND: &str = "this node has not caught up yet";
@@ -159,7 +161,8 @@ impl Consensus for Group {
 }
 
 impl Group {
-    /// Returns once this node has applied all that was committed before the call.
+    /// Waits until this node has applied all that was committed before the call. Retries until `write_deadline`, and
+    /// then fails. Also fails if the local state differs from that of the leader.
     async fn confirm_current(&self) -> Result<(), Attempt> {
         let deadline = Instant::now() + self.settings.write_deadline;
         let mut pause = FIRST_PAUSE;
@@ -182,13 +185,16 @@ impl Group {
         }
     }
 
-    /// The error for a caller. It names a changed address, because nobody would guess that cause.
+    /// Builds `GroupError::Unavailable` with the reason `why`. If there is no leader and this node's address differs
+    /// from the one that the group has stored, says that too, because nobody would guess that cause.
     fn unavailable(&self, why: &str) -> GroupError {
         let cause =
             self.running().ok().filter(|running| !running.is_led()).and_then(|running| self.changed_address(&running));
         GroupError::Unavailable(cause.map_or_else(|| why.to_owned(), |cause| format!("{why}: {cause}")))
     }
 
+    /// Waits until this node has caught up after its start, has the engine validate the proposal, and commits it. A
+    /// proposal that would change nothing gets no log entry.
     async fn check_and_propose(&self, proposal: Proposal) -> Result<Reply, GroupError> {
         let deadline = Instant::now() + self.settings.write_deadline;
         if timeout_at(deadline, self.recovery.decided()).await.is_err() {
@@ -204,8 +210,8 @@ impl Group {
         Ok(Reply::of(self.commit(&proposal, deadline).await?)?)
     }
 
-    /// Before a service is created: removes the settings of an earlier service of the same name. The leader would remove them
-    /// soon, but a new service must not inherit them.
+    /// Before a service is created: removes the settings of an earlier service of the same name. The leader would
+    /// remove them soon, but a new service must not inherit them.
     async fn forget_old_service(&self, proposal: &Proposal, deadline: Instant) -> Result<(), GroupError> {
         let Proposal::Metadata(MetadataOperation::Create { service, .. }) = proposal.change() else { return Ok(()) };
         let Ok(running) = self.running() else { return Ok(()) };
@@ -215,13 +221,17 @@ impl Group {
         self.commit(&forget, deadline).await.map(drop)
     }
 
-    /// Repeats a proposal until it is committed, then waits until this node has applied it.
+    /// Sends a proposal to the leader until it is committed, always with the same id so that it is applied at most
+    /// once. Then waits until this node has applied it. Gives up at `deadline`, or later for a large proposal: with
+    /// `Unavailable` if nothing was changed, and otherwise with `Unknown`.
     pub(super) async fn commit(&self, proposal: &Proposal, deadline: Instant) -> Result<Outcome, GroupError> {
         let pending = self.ids.next();
         let command = encode_command(&pending.id, proposal);
-        // A retry would send the same bytes again, and add them to the log again. So a large proposal gets the time for them.
+        // A retry would send the same bytes again, and add them to the log again. So a large proposal gets the time for
+        // them.
         let transfer = Duration::from_millis(command.len() as u64 / BYTES_PER_MILLISECOND);
-        let (mut pause, mut maybe_proposed) = (FIRST_PAUSE, None);
+        let mut pause = FIRST_PAUSE;
+        let mut maybe_proposed = None;
         loop {
             let last = match self.attempt(&command, deadline.min(Instant::now() + ATTEMPT_TIMEOUT) + transfer).await {
                 Attempt::Committed(Outcome::Late, _) => return Err(GroupError::Unknown(LATE.into())),
@@ -246,7 +256,7 @@ impl Group {
         }
     }
 
-    /// Once a write is answered, reads on this node must show it.
+    /// Waits until this node has applied the log entry `index`, so that the caller can read its own write here.
     async fn wait_until_applied(&self, index: u64, deadline: Instant) -> Result<(), GroupError> {
         let running = self.running().map_err(GroupError::Unknown)?;
         timeout_at(deadline, running.shared.wait_applied(index))
@@ -254,8 +264,8 @@ impl Group {
             .map_err(|_| GroupError::Unknown("the change is committed, but this node has not applied it yet".into()))
     }
 
-    /// Asks the leader for the index of the last committed log entry. A node that has applied it shows every change that was
-    /// acknowledged before this call.
+    /// Asks the leader for the index of the last committed log entry. A node that has applied it shows every change
+    /// that was acknowledged before this call.
     pub(super) async fn read_index(&self) -> Result<ReadIndex, Attempt> {
         let running = match self.running() {
             Ok(running) => running,
@@ -281,6 +291,8 @@ impl Group {
         }
     }
 
+    /// Asks the leader on another node for its commit index, and for a checkpoint with which to compare the local
+    /// state.
     async fn request_read_index(
         &self,
         shared: Arc<SharedAppliedState>,
@@ -307,7 +319,8 @@ impl Group {
 }
 
 impl RunningRaft {
-    /// As the leader: the index of the last committed log entry, after a majority has confirmed that this node still leads.
+    /// As the leader: the index of the last committed log entry, after a quorum has confirmed that this node still
+    /// leads.
     pub(super) async fn read_index(&self) -> Result<u64, Attempt> {
         match timeout(ATTEMPT_TIMEOUT, self.raft.get_read_log_id(ReadPolicy::ReadIndex)).await {
             Ok(Ok((read, _))) => Ok(read.index()),

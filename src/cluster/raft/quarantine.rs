@@ -1,9 +1,10 @@
-//! Keeps Raft data that a node must not use any more. Roster never deletes it, because it may have the only copy of a change.
+//! Keeps Raft data that a node must not use any more. Roster never deletes it, because it may have the only copy of a
+//! change.
 //!
 //! Beside the directory `raft` there may be:
 //! - `raft.quarantine/<number>/raft`: data that was set aside. Each numbered directory is a data directory of its own.
-//! - `raft.rejoin`: the addresses of the members, after this node found that it was rolled back. While this file exists, the node
-//!   only joins them, and never bootstraps a group.
+//! - `raft.rejoin`: the addresses of the members, after this node found that it was rolled back. While this file
+//!   exists, the node only joins them, and never bootstraps a group.
 //!
 //! In the directory, the files `rolled-back` and `diverged` keep these findings across a restart.
 
@@ -28,7 +29,8 @@ fn rejoin_file(dir: &Path) -> PathBuf {
     dir.with_extension("rejoin")
 }
 
-/// Moves `dir` into a new data directory, and returns that.
+/// Moves the Raft directory `dir` to `raft.quarantine/<next free number>/raft` beside it. Returns the numbered
+/// directory, which can be used as a data directory.
 pub(super) fn set_aside(dir: &Path) -> io::Result<PathBuf> {
     let mut candidates = (1..u32::MAX).map(|number| directory(dir).join(number.to_string()));
     let kept = candidates.find(|kept| !kept.exists()).ok_or(io::ErrorKind::AlreadyExists)?;
@@ -47,7 +49,8 @@ pub(super) fn mark_rolled_back(dir: &Path, members: &[CompactString]) -> io::Res
     durable::replace(dir, ROLLED_BACK, |_| Ok(()))
 }
 
-/// Prepares the start of a node that has found its data directory rolled back: sets its Raft data aside, and makes it a new node.
+/// Prepares the start of a node that has found its data directory rolled back: sets its Raft data aside, and makes it a
+/// new node.
 ///
 /// Returns the members that it must join, until it has done so. Returns `None` for all other nodes.
 pub fn prepare_rejoin(data: &DataDir) -> io::Result<Option<Vec<CompactString>>> {
@@ -66,6 +69,7 @@ pub(super) fn is_rejoining(dir: &Path) -> bool {
     rejoin_file(dir).exists()
 }
 
+/// Records that a node which was rolled back is a voter again.
 pub(super) fn finish_rejoin(dir: &Path) -> io::Result<()> {
     durable::remove(&rejoin_file(dir))
 }
@@ -79,7 +83,7 @@ pub(super) fn is_diverged(dir: &Path) -> bool {
     dir.join(DIVERGED).exists()
 }
 
-/// To be called when the data becomes that of a new group.
+/// Removes the files that mark the data as rolled back, diverged or rejoining, because the data now starts a new group.
 pub(super) fn clear_marks(dir: &Path) -> io::Result<()> {
     [dir.join(ROLLED_BACK), dir.join(DIVERGED), rejoin_file(dir)].iter().try_for_each(|path| durable::remove(path))
 }

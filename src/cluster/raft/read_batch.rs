@@ -5,8 +5,8 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
 
-/// Makes one request at a time. A caller never gets the result of a request that began before its call, because that result may
-/// lack a write that the caller has seen acknowledged.
+/// Makes one request at a time. A caller never gets the result of a request that began before its call, because that
+/// result may lack a write that the caller has seen acknowledged.
 pub(super) struct ReadBatcher<T> {
     /// The result of the request that waits for its turn.
     next: Mutex<Option<watch::Receiver<Option<T>>>>,
@@ -18,10 +18,12 @@ impl<T: Clone + Send + Sync + 'static> ReadBatcher<T> {
         Arc::new(Self { next: Mutex::new(None), turn: Semaphore::new(1) })
     }
 
-    /// The result of `request`, or of the request of another caller. None if the async runtime stops.
+    /// Joins the request that waits for its turn, or else queues `request`, and returns the result. So `request` may
+    /// never run, but the result is always from a request that began after this call. None if the async runtime stops.
     pub(super) async fn share(self: &Arc<Self>, request: impl Future<Output = T> + Send + 'static) -> Option<T> {
         let start = || {
-            let (batcher, (sender, receiver)) = (self.clone(), watch::channel(None));
+            let batcher = self.clone();
+            let (sender, receiver) = watch::channel(None);
             // A task of its own, because the first caller may give up before the others.
             tokio::spawn(async move {
                 let _turn = batcher.turn.acquire().await;

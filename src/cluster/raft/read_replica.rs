@@ -1,5 +1,6 @@
-//! A member whose store has failed goes on as a read replica: it fetches committed entries from the leader, and applies them in
-//! memory. So its clients get current data and pushes. It does not vote and acknowledges nothing, so it needs no disk.
+//! A member whose store has failed goes on as a read replica: it fetches committed entries from the leader, and applies
+//! them in memory. So its clients get current data and pushes. It does not vote and acknowledges nothing, so it needs
+//! no disk.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -36,7 +37,9 @@ pub(super) struct ReplicaSource {
 }
 
 impl Group {
-    /// Follows the leader. `why` says how the store has failed. Returns when the group removes this node.
+    /// After the store has failed: keeps applying the leader's committed entries in memory, without voting, so that
+    /// clients still get current data. If the leader's release is incompatible, refuses persistent data with `why`, the
+    /// error of the store. Returns when the group removes this node.
     pub(super) async fn run_read_replica(&self, why: &str) {
         let group = self.identity_file().load().ok().flatten().map(|identity| identity.group);
         loop {
@@ -54,14 +57,16 @@ impl Group {
         }
     }
 
-    /// The first node that answers as the leader of this `group`. If the id of the group is lost, a leader counts if it takes this
-    /// node for a member.
+    /// Asks members and seeds for the leader of the Raft group with the id `group`. If that id is lost, trusts any node
+    /// that accepts this one as a member. None if no leader is found, or its cluster version is too new. Without a
+    /// leader, records a problem if at least half of the nodes belong to another group.
     async fn find_source(&self, group: Option<u128>) -> Option<ReplicaSource> {
         let members = self.runtime.members();
         let mut addresses: BTreeSet<_> =
-            members.iter().map(|member| &member.peer.told).chain(&self.bootstrap.seeds).collect();
+            members.iter().map(|member| &member.peer.listed_address).chain(&self.bootstrap.seeds).collect();
         addresses.remove(&self.address());
-        let (configured, mut foreign) = (addresses.len() + 1, BTreeSet::new());
+        let configured = addresses.len() + 1;
+        let mut foreign = BTreeSet::new();
         let mut answers: FuturesUnordered<_> =
             addresses.into_iter().map(|address| self.ask_leader_of(address)).collect();
         while let Some(answer) = answers.next().await {
@@ -69,7 +74,7 @@ impl Group {
             if other.has_data && group.zip(other.group()).is_some_and(|(own, theirs)| own != theirs) {
                 foreign.insert(CompactString::from(asked));
             }
-            let is_linked = members.iter().any(|member| member.peer.told == asked && member.linked);
+            let is_linked = members.iter().any(|member| member.peer.listed_address == asked && member.linked);
             let Some(identity) = other.identity.filter(|theirs| group.map_or(is_linked, |own| own == theirs.group))
             else {
                 continue;
@@ -86,7 +91,8 @@ impl Group {
         None
     }
 
-    /// Returns `address`, and the status of the leader that the node there follows. The leader may not be among the seeds.
+    /// Asks the node at `address` for its leader, which need not be a seed. Returns `address` with the status of that
+    /// leader, or with the node's own status if it has no leader. None if a request fails.
     async fn ask_leader_of<'a>(&self, address: &'a str) -> Option<(&'a str, NodeStatus)> {
         let other = self.ask(address, None).await.ok()?;
         let leader = if other.is_leaderless || other.leader.is_empty() {
@@ -97,7 +103,8 @@ impl Group {
         Some((address, leader))
     }
 
-    /// Returns `Ok` when this node is no member any more.
+    /// Keeps fetching committed entries from the leader, and applies them in memory. Returns `Ok` when this node is no
+    /// longer a member, and an error when a fetch fails.
     async fn replicate_from(&self, source: &ReplicaSource) -> Result<(), Status> {
         let mut client = self.clients.connect(&source.address)?;
         let shared = self.applied().unwrap_or_else(|| Arc::new(SharedAppliedState::new(AppliedState::default())));
@@ -114,7 +121,7 @@ impl Group {
             } else {
                 let decode = |entry| DecodedEntry::decode(decode_entry(entry).map_err(unreadable)?).map_err(unreadable);
                 let entries = answer.entries.into_iter().map(decode).collect::<Result<_, _>>()?;
-                shared.apply(entries, |changes| self.runtime.committed(changes));
+                shared.apply(entries, |changes| self.runtime.committed_without_blocking(changes)).await;
             }
             let applied = shared.current();
             let members = &applied.meta.last_membership;
@@ -160,7 +167,9 @@ fn unreadable(error: impl std::fmt::Display) -> Status {
 }
 
 impl RunningRaft {
-    /// As the leader: the next applied entries for a read replica with this checkpoint.
+    /// As the leader: the next batch of applied entries after a read replica's checkpoint. Waits up to [`LONG_POLL`] if
+    /// there are none. Sets `needs_download` instead if the replica is empty or has diverged, or the entries are
+    /// purged.
     pub(super) async fn entries_after(&self, replica: Checkpoint) -> Result<proto::FetchAnswer, Status> {
         let next = replica.last.map_or(0, |last| last.index + 1);
         // Without a new entry, the answer is empty.

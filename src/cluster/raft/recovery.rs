@@ -1,7 +1,9 @@
-//! Catching up after a start. Until it is done, this node refuses answers that may be wrong because changes are missing here.
+//! Catching up after a start. Until it is done, this node refuses answers that may be wrong because changes are missing
+//! here.
 //!
-//! Promises that a node which finds a leader never says that something does not exist before it has applied all that was
-//! committed when it asked. A node that finds no leader for a while answers with what it has: the majority may be lost for good.
+//! Promises that a node which finds a leader never says that something does not exist before it has applied all that
+//! was committed when it asked. A node that finds no leader for a while answers with what it has: the quorum may be
+//! lost for good.
 
 use std::{
     sync::{
@@ -52,6 +54,7 @@ impl Default for Recovery {
 }
 
 impl Recovery {
+    /// Whether this node answers from its persistent data: it is not catching up, and has no reason to refuse.
     pub(super) fn is_finished(&self) -> bool {
         *self.availability.borrow() == Availability::default()
     }
@@ -61,7 +64,8 @@ impl Recovery {
         self.wait_for(|now| *now == Availability::default()).await;
     }
 
-    /// Returns when this node answers, or has a reason to refuse.
+    /// Waits until this node is no longer catching up, or has a reason to refuse its persistent data. Unlike
+    /// [`Self::finished`], it does not wait for the end of a refusal.
     pub(super) async fn decided(&self) {
         self.wait_for(|now| !now.is_catching_up || now.refusal.is_some()).await;
     }
@@ -71,20 +75,25 @@ impl Recovery {
         let _ = self.availability.subscribe().wait_for(condition).await;
     }
 
-    /// To be called when another node has data of a group.
+    /// Records that another node has data of a Raft group. From then on, as long as this node is no voter, it keeps
+    /// waiting for a leader instead of serving its own data.
     pub(super) fn found_group(&self) {
         self.group_found.store(true, Relaxed);
     }
 
-    /// To be called whenever this node finds a leader that it can catch up from.
+    /// Restarts the timeout after which a starting node gives up finding a leader, and serves the data that it has.
     fn found_leader(&self) {
         *self.leader_found.lock() = Instant::now();
     }
 }
 
 impl Group {
+    /// Sets whether this node is catching up with the leader, and so refuses answers that may be stale.
     pub(super) fn set_recovering(&self, recovering: bool) {
-        self.change_availability(|now| (now.is_catching_up, now.is_stalled) = (recovering, false));
+        self.change_availability(|now| {
+            now.is_catching_up = recovering;
+            now.is_stalled = false;
+        });
     }
 
     /// Makes this node refuse reads and writes of persistent data with this reason, or ends that.
@@ -113,6 +122,8 @@ impl Group {
         self.set_refusal(reason.map(|problem| problem.to_string()).as_deref());
     }
 
+    /// Changes whether this node serves persistent data. If that makes a difference, informs the engine and wakes the
+    /// waiting tasks.
     fn change_availability(&self, change: impl FnOnce(&mut Availability)) {
         self.recovery.availability.send_if_modified(|now| {
             let before = now.clone();
@@ -128,7 +139,9 @@ impl Group {
         });
     }
 
-    /// Asks the leader which log entry is committed, and applies everything up to it. Never returns.
+    /// Decides when a starting node serves persistent data: once it has applied up to the leader's commit index. If it
+    /// finds no leader within the `recovery` timeout, it serves its stored data until one appears, unless it is still
+    /// joining. Never returns, even after catching up.
     pub(super) async fn recover(&self) {
         let mut committed = None;
         let mut led_at = Instant::now();
@@ -170,11 +183,15 @@ impl Group {
                 }
             }
             let is_stalled = has_leader && led_at.elapsed() >= self.settings.recovery && self.is_joining();
-            self.change_availability(|now| (now.is_catching_up, now.is_stalled) = (has_leader, is_stalled));
+            self.change_availability(|now| {
+                now.is_catching_up = has_leader;
+                now.is_stalled = is_stalled;
+            });
         }
     }
 
-    /// Whether a group exists in which this node has no vote yet. With or without a leader, it must not answer for that group.
+    /// Whether a group exists in which this node has no vote yet. With or without a leader, it must not answer for that
+    /// group.
     fn is_joining(&self) -> bool {
         let has_group = self.recovery.group_found.load(Relaxed) || quarantine::is_rejoining(&self.bootstrap.dir);
         has_group && !self.running().is_ok_and(|running| running.is_voter())

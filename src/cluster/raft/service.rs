@@ -1,7 +1,7 @@
 //! The server side of the group's gRPC service: requests of members, and of nodes that want to join.
 //!
-//! Promises that raft gets only requests for exactly this member of this group. A node whose directory was emptied is another
-//! member, and must not answer for the old one.
+//! Promises that raft gets only requests for exactly this member of this group. A node whose directory was emptied is
+//! another member, and must not answer for the old one.
 
 use std::{sync::Arc, time::Duration};
 
@@ -45,7 +45,8 @@ pub(super) fn server(group: Arc<Group>) -> RaftServer<RaftService> {
 pub(super) struct RaftService(Arc<Group>);
 
 impl RaftService {
-    /// The running raft, if `target` is this member.
+    /// The running Raft for a request addressed to `target`. Fails with `FailedPrecondition` if Raft does not run or
+    /// this node is not that member of that group, and with `Unavailable` if Raft is stopping.
     fn raft_of(&self, target: Option<proto::Identity>) -> Result<Arc<RunningRaft>, Status> {
         let target = MemberIdentity::decode(target).map_err(invalid_message)?;
         let running = self.0.running().map_err(Status::failed_precondition)?;
@@ -69,6 +70,8 @@ fn internal(error: impl std::fmt::Display) -> Status {
 
 #[tonic::async_trait]
 impl Raft for RaftService {
+    /// Describes this node's identity, members and applied state, for nodes that bootstrap, join or cross-check their
+    /// data.
     async fn status(&self, request: Request<proto::StatusRequest>) -> Result<Response<proto::StatusAnswer>, Status> {
         let group = &self.0;
         let mut answer = proto::StatusAnswer {
@@ -78,7 +81,7 @@ impl Raft for RaftService {
             allowed_version: group.settings.allowed_version().0,
             ..proto::StatusAnswer::default()
         };
-        match group.part() {
+        match group.participation() {
             Participation::Starting => return Err(Status::unavailable(STARTING)),
             // A node that is stopping, or is about to read its data again.
             Participation::Waiting(_) => answer.has_data = group.identity_file().is_used().unwrap_or(true),
@@ -104,6 +107,7 @@ impl Raft for RaftService {
         Ok(Response::new(answer))
     }
 
+    /// Accepts the member identity that the group gives this new node, or answers why it cannot.
     async fn assign(&self, request: Request<proto::AssignRequest>) -> Result<Response<proto::AssignAnswer>, Status> {
         let request = request.into_inner();
         let identity = MemberIdentity::decode(request.identity).map_err(invalid_message)?;
@@ -112,6 +116,7 @@ impl Raft for RaftService {
         Ok(Response::new(proto::AssignAnswer { refused }))
     }
 
+    /// Handles the leader's `AppendEntries`, unless the request reveals that this node was rolled back or has diverged.
     async fn append(&self, request: Request<proto::AppendRequest>) -> Result<Response<proto::AppendAnswer>, Status> {
         use append_answer::Result as Answer;
         let request = request.into_inner();
@@ -151,10 +156,7 @@ impl Raft for RaftService {
         let mut rpc = VoteRequest::<TypeConfig>::new(vote, request.last.map(decode_log_id));
         // A transfer may end the lease of any leader. That is safe, because no read relies on a lease.
         rpc.leadership_transfer_from = request.transfer.then(|| running.metrics().vote);
-        let answer = match request.pre {
-            true => running.raft.pre_vote(rpc).await,
-            false => running.raft.vote(rpc).await,
-        };
+        let answer = if request.pre { running.raft.pre_vote(rpc).await } else { running.raft.vote(rpc).await };
         let answer = answer.map_err(internal)?;
         Ok(Response::new(proto::VoteAnswer {
             vote: Some(encode_vote(&answer.vote)),
@@ -163,6 +165,7 @@ impl Raft for RaftService {
         }))
     }
 
+    /// Receives the leader's snapshot into a file, verifies its checksum, and installs it.
     async fn snapshot(
         &self,
         request: Request<Streaming<proto::SnapshotPiece>>,
@@ -194,6 +197,7 @@ impl Raft for RaftService {
         Ok(Response::new(proto::SnapshotAnswer { vote: Some(encode_vote(&answer.vote)) }))
     }
 
+    /// Handles the leader's request to hand the leadership over.
     async fn transfer(
         &self,
         request: Request<proto::TransferRequest>,
@@ -213,14 +217,16 @@ impl Raft for RaftService {
         Ok(Response::new(proto::TransferAnswer { refusal }))
     }
 
+    /// As the leader: commits a batch of proposals for another member.
     async fn propose(&self, request: Request<proto::ProposeRequest>) -> Result<Response<proto::ProposeAnswer>, Status> {
         let request = request.into_inner();
         let running = self.raft_of(request.target)?;
-        let patience = Duration::from_millis(request.patience);
-        let attempts = self.0.propose_for_another(&running, request.commands, patience).await;
+        let time_limit = Duration::from_millis(request.timeout);
+        let attempts = self.0.propose_for_another(&running, request.commands, time_limit).await;
         Ok(Response::new(encode_answer(attempts)))
     }
 
+    /// As the leader: tells a member which log index it must apply before a strong read.
     async fn read_index(
         &self,
         request: Request<proto::ReadIndexRequest>,
@@ -237,6 +243,7 @@ impl Raft for RaftService {
         Ok(Response::new(proto::ReadIndexAnswer { result: Some(result), applied }))
     }
 
+    /// As the leader: gives a read replica the next committed entries.
     async fn fetch(&self, request: Request<proto::FetchRequest>) -> Result<Response<proto::FetchAnswer>, Status> {
         let request = request.into_inner();
         let running = self.raft_of(request.target)?;
@@ -248,6 +255,7 @@ impl Raft for RaftService {
 
     type DownloadStream = BoxStream<'static, Result<proto::SnapshotPiece, Status>>;
 
+    /// Streams the whole applied state to a read replica that cannot catch up from the log.
     async fn download(
         &self,
         request: Request<proto::DownloadRequest>,
@@ -257,11 +265,12 @@ impl Raft for RaftService {
         Ok(Response::new(Box::pin(pieces.map_err(internal))))
     }
 
+    /// As the leader: adds or removes a member, or transfers the leadership, at the request of another node.
     async fn change(&self, request: Request<proto::ChangeRequest>) -> Result<Response<proto::ChangeAnswer>, Status> {
         use proto::change_answer::Result as Answer;
-        let proto::ChangeRequest { change, patience } = request.into_inner();
+        let proto::ChangeRequest { change, timeout } = request.into_inner();
         let change = change.ok_or(MessageError::Missing("a change")).map_err(invalid_message)?;
-        let deadline = Instant::now() + OPERATION_TIMEOUT.min(Duration::from_millis(patience));
+        let deadline = Instant::now() + OPERATION_TIMEOUT.min(Duration::from_millis(timeout));
         let result = match self.0.change_here(change, deadline).await {
             Ok(id) => Answer::Done(id),
             Err(MemberChangeError::NotLeader) => Answer::NotLeader(proto::NotLeader::default()),

@@ -2,7 +2,8 @@
 //!
 //! Promises:
 //! - A caller is answered only after this node shows the change.
-//! - An entry is applied only after it is durable in the log of this node. So a power cut never takes back what was shown.
+//! - An entry is applied only after it is durable in the log of this node. So a power cut never takes back what was
+//!   shown.
 //! - An entry that cannot be decoded stops raft on this node. Otherwise the states of the nodes would differ.
 //!
 //! The applied state is written to disk later, see [`AppliedStore`].
@@ -24,12 +25,27 @@ use crate::raft::{
     types::{LogId, SnapshotMeta, StoredMembership, TypeConfig},
 };
 
-/// The most entries that are applied at once. 512 take a few milliseconds.
+/// The maximum number of entries that are applied at once. 512 take a few milliseconds.
 const BATCH: usize = 512;
 
-/// Gets all changes that are applied, in their order. When it returns, readers must see them. The server gives them to the
-/// registry.
-pub type ChangeListener = Arc<dyn Fn(Vec<CommittedChange>) + Send + Sync>;
+/// Gets all changes that are applied, in their order. The server gives them to the registry.
+#[tonic::async_trait]
+pub trait ChangeListener: Send + Sync {
+    /// Returns when readers see the changes. It may block its thread.
+    fn show(&self, changes: Vec<CommittedChange>);
+
+    /// Like [`show`](Self::show), for the thread of Raft, which must not block because it sends heartbeats. The default
+    /// just calls `show`.
+    async fn show_without_blocking(&self, changes: Vec<CommittedChange>) {
+        self.show(changes);
+    }
+}
+
+impl<F: Fn(Vec<CommittedChange>) + Send + Sync> ChangeListener for F {
+    fn show(&self, changes: Vec<CommittedChange>) {
+        self(changes);
+    }
+}
 
 /// The state machine that openraft uses.
 pub struct StateMachine {
@@ -37,19 +53,23 @@ pub struct StateMachine {
     pub(super) applied: Arc<AppliedStore>,
     pub(super) snapshots: Snapshots,
     pub(super) shared: Arc<SharedAppliedState>,
-    pub(super) listener: ChangeListener,
+    pub(super) listener: Arc<dyn ChangeListener>,
 }
 
 impl StateMachine {
+    /// Waits until committed entries are durable on this node, applies them, and answers their proposers. The changed
+    /// state is written to disk later.
     async fn apply_batch(&self, entries: Vec<EntryResponder<TypeConfig>>) -> Result<(), io::Error> {
         let Some((last, _)) = entries.last() else { return Ok(()) };
         self.log.durable(last.log_id.index).await?;
-        let (mut decoded, mut responders) = (Vec::with_capacity(entries.len()), Vec::with_capacity(entries.len()));
+        let mut decoded = Vec::with_capacity(entries.len());
+        let mut responders = Vec::with_capacity(entries.len());
         for (entry, responder) in entries {
             decoded.push(DecodedEntry::decode(entry)?);
             responders.push(responder);
         }
-        let (pairs, meta, answers) = self.shared.apply(decoded, |changes| self.show(changes));
+        let (pairs, meta, answers) =
+            self.shared.apply(decoded, |changes| self.listener.show_without_blocking(changes)).await;
         for (responder, answer) in responders.into_iter().zip(answers) {
             if let Some(responder) = responder {
                 responder.send(answer);
@@ -57,12 +77,6 @@ impl StateMachine {
         }
         // The callers need not wait for this: after a crash the entries are applied again from the log.
         Ok(self.applied.add(pairs, meta)?)
-    }
-
-    fn show(&self, changes: Vec<CommittedChange>) {
-        if !changes.is_empty() {
-            (self.listener)(changes);
-        }
     }
 }
 
@@ -110,25 +124,28 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
-        let (state, applied) = (self.shared.current(), self.applied.clone());
+        let state = self.shared.current();
+        let applied = self.applied.clone();
         SnapshotBuilder { state, applied, snapshots: self.snapshots.clone() }
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: SnapshotData) -> Result<(), io::Error> {
-        // Openraft may have truncated log entries that conflict with this snapshot. Make that durable before a restart can
-        // find the snapshot.
+        // Openraft may have truncated log entries that conflict with this snapshot. Make that durable before a restart
+        // can find the snapshot.
         self.applied.settle().await?;
         let (state, read) = off_thread(move || snapshot.load("the snapshot of the leader")).await??;
         if read != *meta || self.snapshots.write(state.clone(), read.clone()).await?.0 != *meta {
             let what = format!("its last entry or its members differ from what the leader announced: {read}");
             return Err(StoreError::Snapshot { from: "the snapshot of the leader".into(), what }.into());
         }
-        let (applied, new) = (self.applied.clone(), AppliedState { state, meta: read });
-        let (shared, listener) = (self.shared.clone(), self.listener.clone());
+        let applied = self.applied.clone();
+        let new = AppliedState { state, meta: read };
+        let shared = self.shared.clone();
+        let listener = self.listener.clone();
         // Comparing, showing and freeing a whole state may take seconds.
         let replaced = off_thread(move || {
             applied.replace(new.meta.last_log_id)?;
-            shared.replace(new, &*listener);
+            shared.replace(new, |changes| listener.show(changes));
             Ok::<_, StoreError>(())
         });
         Ok(replaced.await??)
@@ -152,7 +169,8 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     async fn build_snapshot(&mut self) -> Result<SnapshotOf<TypeConfig, SnapshotData>, io::Error> {
         let AppliedState { state, meta } = self.state.clone();
         let (meta, snapshot) = self.snapshots.write(state, meta).await?;
-        let (applied, last) = (self.applied.clone(), meta.last_log_id);
+        let applied = self.applied.clone();
+        let last = meta.last_log_id;
         off_thread(move || applied.forget(last)).await??;
         Ok(SnapshotOf::<TypeConfig, _> { meta, snapshot })
     }

@@ -37,7 +37,7 @@ pub struct MemberStatus {
     pub term: u64,
     /// Main address of the leader that this node knows. It may be dead.
     pub leader: Option<String>,
-    /// Only on the leader: milliseconds since a majority last confirmed it. 0 if it is the only member.
+    /// Only on the leader: milliseconds since a quorum last confirmed it. 0 if it is the only member.
     pub quorum_ago: Option<Millis>,
     /// Milliseconds since this node last accepted a message from a leader. None if it never did.
     pub leader_ago: Option<Millis>,
@@ -78,12 +78,13 @@ pub struct KnownMember {
     pub matched: Option<u64>,
 }
 
-/// A leader without contact to a majority, and a follower without contact to the leader, count as leaderless after this time.
-/// Heartbeats are at least ten times as frequent.
+/// A leader without contact to a quorum, and a follower without contact to the leader, count as leaderless after this
+/// time. Heartbeats are at least ten times as frequent.
 const FOLLOWED_MILLIS: Millis = 3_000;
 
 impl MemberStatus {
-    /// Whether the group has a leader. [`leader`](Self::leader) alone does not tell: that one may be dead.
+    /// Whether this node has a working leader: within the last 3 s it has heard from the leader or, as the leader, from
+    /// a quorum. [`leader`](Self::leader) alone may name a dead node.
     pub fn is_led(&self) -> bool {
         let ago = if self.role == "leader" { self.quorum_ago } else { self.leader_ago };
         self.leader.is_some() && ago.is_some_and(|ago| ago <= FOLLOWED_MILLIS)
@@ -94,7 +95,7 @@ impl Group {
     /// The state of the group as this node sees it.
     pub(crate) fn status(&self) -> Status {
         let mut problems = self.problems.lock().clone();
-        let (part, why, member) = match self.part() {
+        let (part, why, member) = match self.participation() {
             Participation::Running(running) => {
                 // For a node that stays alone, the stored address does not matter.
                 if !running.other_addresses().is_empty() || self.bootstrap.seeds.len() > 1 {
@@ -111,23 +112,28 @@ impl Group {
             // The last check of the other nodes is outdated.
             problems.retain(|problem| !matches!(problem, GroupProblem::NoQuorum(_) | GroupProblem::LostDisks(_)));
         }
-        let disk = rustix::fs::statvfs(&self.bootstrap.dir).ok();
-        problems
-            .extend(disk.and_then(|disk| nearly_full(disk.f_bavail * disk.f_frsize, disk.f_blocks * disk.f_frsize)));
-        problems.extend(
-            Some(quarantine::directory(&self.bootstrap.dir)).filter(|dir| dir.exists()).map(GroupProblem::Quarantine),
-        );
+        if let Ok(disk) = rustix::fs::statvfs(&self.bootstrap.dir)
+            && let Some(problem) = nearly_full(disk.f_bavail * disk.f_frsize, disk.f_blocks * disk.f_frsize)
+        {
+            problems.push(problem);
+        }
+        let quarantined = quarantine::directory(&self.bootstrap.dir);
+        if quarantined.exists() {
+            problems.push(GroupProblem::Quarantine(quarantined));
+        }
         Status { part, why, member, problems }
     }
 
     /// The problem if the membership has another address for this node than the one of this run.
     pub(super) fn changed_address(&self, running: &RunningRaft) -> Option<GroupProblem> {
-        let (stored, current) = (running.members().get_node(&running.identity.id)?.address.clone(), self.address());
+        let stored = running.members().get_node(&running.identity.id)?.address.clone();
+        let current = self.address();
         (stored != current).then_some(GroupProblem::AddressChanged { stored, current })
     }
 }
 
-/// A disk is nearly full with less than a tenth of its bytes free, unless that is more than the log and a snapshot need.
+/// Returns `DiskNearlyFull` if the `free` bytes are less than both a tenth of the disk and 1 GiB, which is enough for
+/// the log and a snapshot.
 fn nearly_full(free: u64, total: u64) -> Option<GroupProblem> {
     const ENOUGH: u64 = 1 << 30;
     (free < ENOUGH.min(total / 10)).then_some(GroupProblem::DiskNearlyFull(free))
@@ -142,6 +148,7 @@ impl RunningRaft {
         metrics.current_leader.is_some() && ago.is_some_and(|ago| ago <= FOLLOWED_MILLIS)
     }
 
+    /// Milliseconds since a quorum last acknowledged this node as the leader. `None` if none has.
     fn quorum_ago(&self, metrics: &RaftMetrics) -> Option<Millis> {
         match metrics.state {
             // Without followers there are no heartbeats (`lifecycle.rs`).
@@ -150,10 +157,12 @@ impl RunningRaft {
         }
     }
 
+    /// Milliseconds since this node last accepted a message from a leader. `None` if it never did.
     fn leader_ago(&self) -> Option<Millis> {
         self.followed.lock().map(|at| at.elapsed().as_millis() as Millis)
     }
 
+    /// Collects this member's role, log positions and view of the members, for operators and metrics.
     fn status(&self, settings: &RaftSettings) -> MemberStatus {
         let metrics = self.metrics();
         let applied = self.shared.current();

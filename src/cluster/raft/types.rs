@@ -9,8 +9,8 @@ use openraft_rt_tokio::TokioRuntime;
 use roster_model::{NodeId, Outcome};
 
 openraft::declare_raft_types!(
-    /// The async runtime draws random numbers from a seed, so that the simulation can repeat a run. All tasks of raft must be
-    /// spawned within `DeterministicRng::scope`.
+    /// The async runtime draws random numbers from a seed, so that the simulation can repeat a run. All tasks of raft
+    /// must be spawned within `DeterministicRng::scope`.
     pub TypeConfig:
         D = RaftCommand,
         R = Option<Outcome>,
@@ -56,7 +56,7 @@ impl fmt::Display for RaftCommand {
     }
 }
 
-/// A vote for a leader in a term, and whether a majority granted it.
+/// A vote for a leader in a term, and whether a quorum granted it.
 pub type Vote = openraft::type_config::alias::VoteOf<TypeConfig>;
 /// Term, leader and index of an entry.
 pub type LogId = openraft::type_config::alias::LogIdOf<TypeConfig>;

@@ -1,7 +1,8 @@
 //! Raises the cluster version, and keeps binaries away from data that they do not understand.
 //!
-//! The leader raises the version to the newest that all members allow. Each node then notes it in the file `version`, which has
-//! one line: `roster-cluster-version <version> <crc32>`. All releases keep this form, and read it before any other data.
+//! The leader raises the version to the newest that all members allow. Each node then notes it in the file `version`,
+//! which has one line: `roster-cluster-version <version> <crc32>`. All releases keep this form, and read it before any
+//! other data.
 //!
 //! A node that is rolled back in the very moment of a raise has no such note yet. It stops when it learns of the raise.
 
@@ -45,6 +46,7 @@ pub fn check_version(dir: &Path, newest: ClusterVersion) -> Result<(), VersionFi
     BinaryTooOld::check(load(dir)?, newest).map_err(|error| VersionFileError::TooOld(dir.to_owned(), error))
 }
 
+/// Reads the cluster version that is noted in `dir`. Without the file it is the first version.
 fn load(dir: &Path) -> Result<ClusterVersion, VersionFileError> {
     let failed = |cause| VersionFileError::Io(dir.join(NAME), cause);
     let Some(line) = durable::read(&dir.join(NAME)).map_err(failed)? else { return Ok(ClusterVersion::FIRST) };
@@ -52,7 +54,8 @@ fn load(dir: &Path) -> Result<ClusterVersion, VersionFileError> {
     version.map(ClusterVersion).ok_or_else(|| failed(io::Error::other(format!("it is damaged. {DAMAGE_ADVICE}"))))
 }
 
-/// Notes the version, unless the file has that or a newer one. Durable when this returns.
+/// Writes the cluster version to the file `version` in `dir`, so that older releases refuse this data. Never lowers it.
+/// Durable when this returns.
 pub(super) fn note_version(dir: &Path, version: ClusterVersion) -> Result<(), VersionFileError> {
     if load(dir)? >= version {
         return Ok(());
@@ -63,12 +66,14 @@ pub(super) fn note_version(dir: &Path, version: ClusterVersion) -> Result<(), Ve
 }
 
 impl Group {
-    /// Returns when the cluster turns out to be too new for this binary. The node must stop then: its data would only get older.
+    /// Returns when the cluster turns out to be too new for this binary. The node must stop then: its data would only
+    /// get older.
     pub async fn binary_too_old(&self) -> BinaryTooOld {
         *self.too_old.wait().await
     }
 
-    /// Checks a version that the cluster is known to have. If it is too new, [`Group::binary_too_old`] returns.
+    /// Fails if the cluster's `version` is too new for this binary. Then it also wakes [`Group::binary_too_old`], which
+    /// stops the server.
     pub(super) fn check_binary(&self, version: ClusterVersion) -> Result<(), BinaryTooOld> {
         BinaryTooOld::check(version, self.settings.newest_version).inspect_err(|error| {
             // The first one is enough.
@@ -76,7 +81,8 @@ impl Group {
         })
     }
 
-    /// Notes each version that this node applies. Returns only with the reason why this node must leave Raft.
+    /// Writes each raise of the cluster version to the file `version`. Returns only with the reason why this node must
+    /// leave Raft: the version is too new for this binary, or the file cannot be written.
     pub(super) async fn follow_version(&self, running: &RunningRaft) -> String {
         let mut known = ClusterVersion::FIRST;
         loop {
@@ -125,7 +131,9 @@ impl Group {
         std::future::pending::<()>().await;
     }
 
-    /// In a group without data, waits for the version that all members allow. A new cluster must not look like an unfinished upgrade.
+    /// In a new, empty cluster: waits for the first raise of the cluster version, so that it does not look like an
+    /// unfinished upgrade. Skips that if a member prevents the raise, and gives up after the `recovery` timeout. In any
+    /// cluster it then waits until the registry shows all applied entries.
     pub(super) async fn first_version(&self) {
         let Ok(running) = self.running() else { return };
         let is_new = running.shared.current().state.is_empty();
@@ -140,7 +148,8 @@ impl Group {
         running.shared.wait_applied(applied).await;
     }
 
-    /// A newer version, or the members that prevent it. One that does not answer may come back with an old binary.
+    /// Asks the other members for the newest cluster version that all allow. The error lists the members that prevent a
+    /// raise, including those that do not answer, because they may come back with an old binary.
     async fn version_allowed_by_all(&self, running: &RunningRaft) -> Result<ClusterVersion, Vec<CompactString>> {
         let (answers, silent) = self.ask_all(running.other_addresses(), None).await;
         let older = answers.iter().filter(|other| other.allowed_version <= running.shared.version());

@@ -132,6 +132,7 @@ function follow() {
 
 /** What the API answered, in a few words. */
 function result(answer) {
+  if (answer.drained && answer.warning) return `${texts.done} · ${answer.warning}`;
   if (answer.drained && answer.unseenOrigins?.length) return `${texts.done} · ${texts.unseen} ${answer.unseenOrigins.join(", ")}`;
   if (answer.drained !== false || !("waiting" in answer)) return texts.done;
   const clients = answer.waiting.map(({ client, app }) => app || client);

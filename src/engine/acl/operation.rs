@@ -22,9 +22,9 @@ pub enum Scope {
 /// Who may perform an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Need {
-    /// Everybody, without a login.
+    /// Everybody, without authentication.
     Nothing,
-    /// Every user.
+    /// Every authenticated user.
     Login,
     /// Users that may read these services.
     Read(Scope),
@@ -89,8 +89,7 @@ macro_rules! operations {
 
         impl OperationId {
             /// All operations.
-            #[cfg(test)]
-            pub(crate) const ALL: &[Self] = &[$(Self::$id),*];
+            pub const ALL: &[Self] = &[$(Self::$id),*];
 
             /// Unique name, a verb and a noun.
             pub const fn name(self) -> &'static str {
@@ -114,7 +113,8 @@ macro_rules! operations {
                 match self { $(Self::$id => is_given!($($audited)?),)* }
             }
 
-            /// The operation whose answer shows what this one changes, with the same parameters.
+            /// The read operation that, with the same parameters, returns what this operation changes. The audit trail
+            /// uses it for the values before and after.
             pub const fn shown_by(self) -> Option<Self> {
                 match self { $(Self::$id => given_id!($($($shown_by)?)?),)* }
             }
@@ -299,7 +299,7 @@ operations! {
     SetHealthCheck "setHealthCheck" Write(Service), Audited GetService;
     /// Returns a config.
     GetConfig "getConfig" Read(Config);
-    /// Creates a config, or replaces its text. With `casMd5` only if the config still has that MD5.
+    /// Creates a config, or replaces its text. If the request names an MD5, only if the config still has it.
     PublishConfig "publishConfig" Write(Config), Audited GetConfig;
     /// Removes a config with its gray releases, or stops one gray release. It is not an error if there is none. Former versions stay.
     RemoveConfig "removeConfig" Write(Config), Audited GetConfig;
@@ -401,29 +401,4 @@ operations! {
     ListChanges "listChanges" Admin;
     /// Sets another key for tokens.
     ChangeTokenKey "changeTokenKey" Admin, Audited;
-}
-
-#[cfg(test)]
-mod tests {
-    use std::collections::{BTreeMap, BTreeSet};
-
-    use super::*;
-
-    #[test]
-    fn the_documentation_lists_all_operations() {
-        let mut rows: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
-        for id in OperationId::ALL {
-            assert!(rows.entry(id.need().text()).or_default().insert(id.name()), "{} is there twice", id.name());
-        }
-        let row = |(need, names): (&&str, &BTreeSet<&str>)| {
-            format!("| {need} | {} |", names.iter().copied().collect::<Vec<_>>().join(", "))
-        };
-        let table: Vec<String> = rows.iter().map(row).collect();
-        let table = table.join("\n");
-        let page = include_str!("../../../docs/security.md");
-        assert!(page.contains(&table), "docs/security.md needs this table:\n{table}");
-        let audited: Vec<&str> = OperationId::ALL.iter().filter(|id| id.is_audited()).map(|id| id.name()).collect();
-        let audited = audited.join(", ");
-        assert!(page.contains(&audited), "docs/security.md needs this list of audited operations:\n{audited}");
-    }
 }

@@ -55,8 +55,8 @@ pub struct AccessRules {
 }
 
 impl AccessRules {
-    /// Applies a change. Returns false if it is about something else. Then the rules stay the same `Arc`, because a new one makes
-    /// the node review the permissions of all its connections.
+    /// Applies a committed change of users, roles, permissions or token keys. Returns false for any other change, and
+    /// then keeps the same `Arc`, because a new one makes the node review the permissions of all its connections.
     pub(crate) fn change(self: &mut Arc<Self>, change: &CommittedChange) -> bool {
         match change {
             CommittedChange::Put(CommittedValue::User(user)) => {
@@ -97,7 +97,8 @@ impl AccessRules {
         self.users.get(user).map(|user| user.password.as_str())
     }
 
-    /// Whether a session goes on. It ends with its user, its password, its key, or a logout.
+    /// Whether a session is still valid. It ends when its user is deleted, the password changes, the key of its token
+    /// is dropped, or it is logged out.
     pub fn is_valid(&self, session: &Session) -> bool {
         let Some(user) = self.users.get(&session.user) else { return false };
         let has_password = match session.password {
@@ -111,7 +112,7 @@ impl AccessRules {
         has_password && session.token.is_none_or(is_live)
     }
 
-    /// Whether a service is visible.
+    /// Whether a caller with this visibility may read a service or config.
     pub fn shows(&self, visibility: &Visibility, value: impl Protected) -> bool {
         match visibility {
             Visibility::Nothing => false,
@@ -140,7 +141,7 @@ impl AccessRules {
         self.keys.as_ref()
     }
 
-    /// Whether a user has the same permissions in both.
+    /// Whether a user has the same roles and permissions in these rules and in `other`.
     pub fn has_same(&self, other: &Self, user: &str) -> bool {
         let roles = (self.roles.get(user), other.roles.get(user));
         let is_same = |role| self.permissions.get(role) == other.permissions.get(role);
@@ -164,12 +165,13 @@ impl AccessRules {
         self.roles.get(user).is_some_and(|roles| roles.contains(ADMIN_ROLE))
     }
 
-    /// Whether somebody may do everything.
+    /// Whether any user has the admin role.
     pub fn has_admin(&self) -> bool {
         self.members.iter().any(|member| member.role == ADMIN_ROLE)
     }
 
-    /// Whether a user may do something.
+    /// Whether a user may perform an operation on a target. Admins may do everything. An operation that needs at most a
+    /// login still needs read permission if the target is services or configs. Does not authenticate the user.
     pub fn allows(&self, user: &str, operation: OperationId, target: &AccessTarget) -> bool {
         let permits = |action| match target {
             AccessTarget::Services(place) => self.permits(user, action, ResourceKind::Services, place),
@@ -189,6 +191,7 @@ impl AccessRules {
         is_allowed || self.is_admin(user)
     }
 
+    /// Whether a role of the user has a permission for this action on this resource. Makes no exception for admins.
     fn permits(&self, user: &str, action: Action, kind: ResourceKind, place: &ResourcePath) -> bool {
         let permits = |permission: &Permission| {
             permission.action.includes(action)

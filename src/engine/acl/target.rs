@@ -1,4 +1,5 @@
-//! The resource that an operation accesses. It is derived from the decoded value that is executed, never from the raw request.
+//! The resource that an operation accesses. It is derived from the decoded value that is executed, never from the raw
+//! request.
 
 use std::fmt;
 
@@ -10,7 +11,7 @@ use roster_wire::{ConfigRequest, Request};
 
 /// A value that only those with a permission may read or execute.
 pub trait Protected {
-    /// All that it reads or changes.
+    /// The resource that the value reads or changes, against which permissions are checked.
     fn target(&self) -> AccessTarget;
 }
 
@@ -76,6 +77,7 @@ impl From<&ConfigKey> for ResourcePath {
 }
 
 impl ResourcePath {
+    /// Formats the path like the resource of a permission: namespace, group, and the name with the prefix of its kind.
     fn write(&self, kind: ResourceKind, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(out, "{}:{}:{}{}", self.namespace, self.group, kind.prefix(), self.name)
     }

@@ -5,13 +5,13 @@
 #[cfg(test)]
 mod configs_test;
 
-use std::{cmp::Reverse, mem::size_of, sync::Arc};
+use std::{cmp::Reverse, collections::BTreeMap, mem::size_of, sync::Arc};
 
 use compact_str::CompactString;
 use imbl::OrdMap;
 use roster_model::{
-    Audience, CommittedChange, CommittedKey, CommittedValue, Config, ConfigError, ConfigKey, FormerConfig, Recipient,
-    VersionEnd,
+    Audience, CommittedChange, CommittedKey, CommittedValue, Config, ConfigError, ConfigKey, FormerConfig,
+    NamespaceQuotas, Recipient, VersionEnd,
 };
 
 /// Size limits of configs. Nodes may have different ones.
@@ -26,17 +26,38 @@ pub struct ConfigLimits {
 /// All configs and their former versions. A copy shares its data.
 #[derive(Clone, Debug)]
 pub struct Configs {
+    pub(crate) quotas: Arc<NamespaceQuotas>,
     limits: ConfigLimits,
     current: OrdMap<ConfigKey, Arc<Config>>,
     by_serial: OrdMap<u64, Arc<Config>>,
     /// The number of configs in each namespace that has one.
-    counts: OrdMap<CompactString, usize>,
+    counts: NamespaceCounts,
+    /// The same, including configs that have only gray releases.
+    quota_usage: NamespaceCounts,
     /// By the name of the gray release. So a beta comes before the tags.
     gray: OrdMap<(ConfigKey, CompactString), Arc<Config>>,
     /// By the revision of the change that ended them.
     former: OrdMap<(ConfigKey, u64), Arc<FormerConfig>>,
     /// Bytes of all configs and gray releases.
     bytes: usize,
+}
+
+/// A number for each namespace. Has no zeros.
+#[derive(Clone, Debug, Default)]
+struct NamespaceCounts(OrdMap<CompactString, usize>);
+
+impl NamespaceCounts {
+    fn get(&self, namespace: &str) -> usize {
+        self.0.get(namespace).copied().unwrap_or_default()
+    }
+
+    /// Adjusts the count of a namespace after one config began or ceased to count.
+    fn update(&mut self, namespace: &str, was_counted: bool, is_counted: bool) {
+        match self.get(namespace) + usize::from(is_counted) - usize::from(was_counted) {
+            0 => self.0.remove(namespace),
+            count => self.0.insert(namespace.into(), count),
+        };
+    }
 }
 
 /// What a change means for clients.
@@ -51,13 +72,22 @@ pub(crate) enum ConfigChange {
 }
 
 impl Configs {
-    /// No configs.
+    /// An empty set of configs, without quotas.
     pub(crate) fn new(limits: ConfigLimits) -> Self {
-        let (current, by_serial, counts, gray, former) = Default::default();
-        Self { limits, current, by_serial, counts, gray, former, bytes: 0 }
+        Self {
+            limits,
+            quotas: Arc::default(),
+            current: OrdMap::default(),
+            by_serial: OrdMap::default(),
+            counts: NamespaceCounts::default(),
+            quota_usage: NamespaceCounts::default(),
+            gray: OrdMap::default(),
+            former: OrdMap::default(),
+            bytes: 0,
+        }
     }
 
-    /// Applies a change. `None` if it is about something else.
+    /// Applies a committed change, and returns what it means for clients. `None` if it is not about configs.
     pub(crate) fn change(&mut self, change: &CommittedChange) -> Option<ConfigChange> {
         match change {
             CommittedChange::Put(CommittedValue::Config(config)) => {
@@ -73,8 +103,11 @@ impl Configs {
         Some(ConfigChange::Unnoticed)
     }
 
+    /// Stores or, for `None`, removes a config or its gray release `gray`, and updates indexes and counts. Returns what
+    /// the change means for clients.
     fn set(&mut self, key: &ConfigKey, gray: CompactString, new: Option<Arc<Config>>) -> ConfigChange {
         let is_gray = !gray.is_empty();
+        let used_quota = self.uses_quota(key);
         let old = match new.clone() {
             Some(new) if is_gray => self.gray.insert((key.clone(), gray), new),
             None if is_gray => self.gray.remove(&(key.clone(), gray)),
@@ -83,13 +116,16 @@ impl Configs {
         };
         self.bytes = self.bytes + size(new.as_deref()) - size(old.as_deref());
         if !is_gray {
-            old.iter().for_each(|old| drop(self.by_serial.remove(&old.serial)));
-            self.by_serial.extend(new.iter().map(|new| (new.serial, new.clone())));
-            match self.count(&key.namespace) + usize::from(new.is_some()) - usize::from(old.is_some()) {
-                0 => self.counts.remove(&key.namespace),
-                count => self.counts.insert(key.namespace.clone(), count),
-            };
+            if let Some(old) = &old {
+                self.by_serial.remove(&old.serial);
+            }
+            if let Some(new) = &new {
+                self.by_serial.insert(new.serial, new.clone());
+            }
+            self.counts.update(&key.namespace, old.is_some(), new.is_some());
         }
+        let uses_quota = self.uses_quota(key);
+        self.quota_usage.update(&key.namespace, used_quota, uses_quota);
         match (old, new) {
             (Some(old), Some(new)) if (&old.md5, &old.audience) == (&new.md5, &new.audience) => ConfigChange::Unnoticed,
             (Some(_), None) | (None, Some(_)) if !is_gray => ConfigChange::Existence(key.clone()),
@@ -97,39 +133,40 @@ impl Configs {
         }
     }
 
-    /// How many configs there are.
+    /// The number of configs, without gray releases and former versions.
     pub(crate) fn len(&self) -> usize {
         self.current.len()
     }
 
-    /// How many configs a namespace has.
+    /// The number of configs in a namespace, without gray releases and former versions.
     pub fn count(&self, namespace: &str) -> usize {
-        self.counts.get(namespace).copied().unwrap_or_default()
+        self.counts.get(namespace)
     }
 
     /// The namespaces with configs, whether or not somebody created them.
     pub fn namespaces(&self) -> impl Iterator<Item = &CompactString> {
-        self.counts.keys()
+        self.counts.0.keys()
     }
 
-    /// About the memory of all configs, without compression.
+    /// The approximate uncompressed size of all configs and gray releases. Former versions do not count.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// A config, or its gray release with the name `gray`.
+    /// The gray release of a config with the name `gray`, or the config itself if `gray` is empty. A missing gray
+    /// release gives `None`, not the config.
     pub fn get(&self, key: &ConfigKey, gray: &str) -> Option<&Config> {
         let found = if gray.is_empty() { self.current.get(key) } else { self.gray.get(&(key.clone(), gray.into())) };
         found.map(Arc::as_ref)
     }
 
-    /// The config with this serial number.
+    /// The current config with this serial number. Gray releases and former versions are not searched.
     pub fn with_serial(&self, serial: u64) -> Option<&Config> {
         self.by_serial.get(&serial).map(Arc::as_ref)
     }
 
     /// The gray releases of a config. A beta is the first.
-    fn gray_releases(&self, key: &ConfigKey) -> impl Iterator<Item = &Config> + use<'_> {
+    pub fn gray_releases(&self, key: &ConfigKey) -> impl Iterator<Item = &Config> + use<'_> {
         let key = key.clone();
         let all = self.gray.range((key.clone(), CompactString::default())..).map(|(_, config)| &**config);
         all.take_while(move |config| config.key == key)
@@ -145,8 +182,9 @@ impl Configs {
         self.served(key, client).map_or("", |config| &config.md5)
     }
 
-    /// The answer to a query, with the format of the config also for a gray release. A client that asks for a `tag` gets
-    /// nothing if there is no gray release for it.
+    /// The config or gray release that answers a client's query. A gray release gets the format of its config.
+    ///
+    /// A non-empty `tag` replaces the client's own tag, and then only gray releases match. `None` if nothing matches.
     pub fn query(&self, key: &ConfigKey, client: &Recipient, tag: &str) -> Option<Config> {
         let mut config = match tag {
             "" => self.served(key, client),
@@ -155,11 +193,13 @@ impl Configs {
                 .filter(|config| config.audience != Audience::All),
         }?
         .clone();
-        self.get(key, "").into_iter().for_each(|normal| config.attributes.format = normal.attributes.format);
+        if let Some(normal) = self.get(key, "") {
+            config.attributes.format = normal.attributes.format;
+        }
         Some(config)
     }
 
-    /// All configs, in the order of their names.
+    /// The keys of all configs, sorted. Configs that have only gray releases are left out.
     pub fn keys(&self) -> impl Iterator<Item = &ConfigKey> {
         self.current.keys()
     }
@@ -170,7 +210,8 @@ impl Configs {
         all.take_while(move |config| config.key.namespace == namespace)
     }
 
-    /// All versions of a config and of its gray releases, the newest first, each with its end. A removed config has them, too.
+    /// All versions of a config and of its gray releases, the newest first, each with the change that ended it (`None`
+    /// for a current version). A removed config still has its former versions.
     pub fn versions(&self, key: &ConfigKey) -> Vec<(&Config, Option<&VersionEnd>)> {
         let current = self.get(key, "").into_iter().chain(self.gray_releases(key)).map(|config| (config, None));
         let former = self.former.range((key.clone(), 0)..=(key.clone(), u64::MAX));
@@ -179,11 +220,26 @@ impl Configs {
         all
     }
 
-    /// Refuses new versions that are invalid or too long, or for which there is no room.
+    /// Whether a config counts against the quota of its namespace. It also does if it has nothing but gray releases.
+    fn uses_quota(&self, key: &ConfigKey) -> bool {
+        self.current.contains_key(key) || self.gray_releases(key).next().is_some()
+    }
+
+    /// Checks whether all of `new` may be published together. Fails if a config is invalid or too long, if a namespace
+    /// would exceed its quota, or if the total size would grow beyond its limit. Reserves nothing.
     pub fn check<'a>(&self, new: impl IntoIterator<Item = &'a Config>) -> Result<(), ConfigError> {
         let mut bytes = self.bytes;
+        let mut counts = BTreeMap::new();
         for config in new {
             config.check()?;
+            let namespace = &config.key.namespace;
+            if let Some(limit) = self.quotas.configs.of(namespace).filter(|_| !self.uses_quota(&config.key)) {
+                let count = counts.entry(namespace).or_insert_with(|| self.quota_usage.get(namespace));
+                *count += 1;
+                if *count > limit {
+                    return Err(ConfigError::Quota(namespace.clone(), limit));
+                }
+            }
             if config.content.len() > self.limits.one {
                 return Err(ConfigError::TooLong(config.content.len(), self.limits.one));
             }
@@ -194,7 +250,7 @@ impl Configs {
     }
 }
 
-/// About the memory of a config, without compression.
+/// The approximate bytes of a config in memory, without compression. 0 for `None`.
 fn size(config: Option<&Config>) -> usize {
     config.map_or(0, |config| {
         let schema = config.attributes.schema.as_ref().map_or(0, CompactString::len);

@@ -10,12 +10,13 @@ pub(super) fn hash_id(id: &PublicationId) -> u64 {
     begin(id).finish()
 }
 
-/// The bucket of a publication.
+/// The digest bucket of a publication. It depends only on the id, so all nodes agree on it.
 pub(super) fn bucket(id: &PublicationId) -> u8 {
     hash_id(id) as u8
 }
 
-/// The hash of all that must be the same on all nodes. Never zero.
+/// Hashes the parts of a state that must be equal on all nodes. Never zero, because records use zero for "not
+/// computed".
 pub(super) fn fingerprint(state: &PublicationState) -> u64 {
     let mut hash = begin(&state.id);
     hash.number(state.version.time.0);
@@ -25,11 +26,14 @@ pub(super) fn fingerprint(state: &PublicationState) -> u64 {
         hash.number(publication.published.0);
         hash.number(u64::from(publication.beating));
         hash.number(u64::from(matches!(publication.content, Published::Batch(_))));
-        publication.content.instances().iter().for_each(|instance| hash.instance(instance));
+        for instance in publication.content.instances() {
+            hash.instance(instance);
+        }
     }
     hash.finish().max(1)
 }
 
+/// A hasher that has consumed the id of a publication.
 fn begin(id: &PublicationId) -> Fingerprint {
     let mut hash = Fingerprint::default();
     hash.text(id.client.as_str());
@@ -37,7 +41,8 @@ fn begin(id: &PublicationId) -> Fingerprint {
     hash
 }
 
-/// Sums of hashes by bucket.
+/// The digest of one owner: for each bucket, the number of its publications and the sum of their hashes. A sum can be
+/// updated with each change, so a digest never needs a scan.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct DigestTable(Box<[Bucket]>);
 
@@ -48,19 +53,21 @@ impl Default for DigestTable {
 }
 
 impl DigestTable {
+    /// Includes the hash of a publication in a bucket.
     pub(super) fn add(&mut self, bucket: u8, hash: u64) {
         let bucket = &mut self.0[usize::from(bucket)];
         bucket.count += 1;
         bucket.sum = bucket.sum.wrapping_add(hash);
     }
 
+    /// Removes a hash that [`Self::add`] has included.
     pub(super) fn subtract(&mut self, bucket: u8, hash: u64) {
         let bucket = &mut self.0[usize::from(bucket)];
         bucket.count -= 1;
         bucket.sum = bucket.sum.wrapping_sub(hash);
     }
 
-    /// The sums.
+    /// The count and the sum of each bucket, as they are sent to members.
     pub(super) fn buckets(&self) -> &[Bucket] {
         &self.0
     }

@@ -67,7 +67,7 @@ fn members(others: &[Incarnation]) -> Members {
     let mut members = Members::new(MemberSettings::DEFAULT, OWN, "own:1".into(), &addresses, false);
     members.phase = Phase::Serving;
     for life in others {
-        let peer = &mut members.meet(&address(life), *life).expect("a member").peer;
+        let peer = &mut members.identify(&address(life), *life).expect("a member").peer;
         (peer.state, peer.phase) = (MemberState::Up, Phase::Serving);
     }
     members.publish();
@@ -171,7 +171,7 @@ impl Side {
             registry.register(&id.into(), &key("s"), Publication::newest(content)).expect("not refused")
         });
         let given = &mut self.given;
-        self.distro.changed(self.now, location, (&self.registry, &mut self.members), |before| {
+        self.distro.record_write(self.now, location, &self.registry, &mut self.members, |before| {
             *given = given.next().max(before.heard.next());
             before.written(SteadyTime(given.0), *given, OWN.node)
         });
@@ -185,7 +185,7 @@ impl Side {
     pub(super) fn disconnect(&mut self, id: &str) {
         let location = self.location(&of(id)).expect("published");
         self.change(|registry| registry.disconnect(&id.into()));
-        self.distro.withdrawn(self.now, location, &mut self.members, (&Cause::Client, later));
+        self.distro.record_removal(self.now, location, &mut self.members, &Cause::Client, later);
         self.assert_invariants();
     }
 
@@ -201,7 +201,7 @@ impl Side {
                     registry.replicate(client, &key("s"), publication)
                 })
             });
-            self.distro.learned(self.now, state, location, (&self.registry, &mut self.members));
+            self.distro.record_replica(self.now, state, location, &self.registry, &mut self.members);
         }
         self.assert_invariants();
         judgement
@@ -223,11 +223,11 @@ impl Side {
         let peer = &mut self.members.get_mut(life.node).expect("a member").peer;
         (peer.state, peer.phase) = (state, phase);
         self.members.transitions.push(transition);
-        self.distro.follow(self.now, &self.registry, &mut self.members);
+        self.distro.apply_transitions(self.now, &self.registry, &mut self.members);
     }
 
     pub(super) fn expire(&mut self) -> Vec<LeaseAction> {
-        self.distro.expire(self.now, (&self.registry, &mut self.members), |_| true, later)
+        self.distro.expire(self.now, &self.registry, &mut self.members, |_| true, later)
     }
 
     pub(super) fn assert_invariants(&self) {
@@ -237,9 +237,9 @@ impl Side {
 
     pub(super) fn poll(&mut self) -> Vec<(usize, Message)> {
         let mut out = Vec::new();
-        self.members.signs_of_life(Now { tick: self.now, wall: 0 }, 0, 0);
+        self.members.due_heartbeats_and_acks(Now { tick: self.now, wall: 0 }, 0, 0);
         let time = || HybridTime(u64::MAX);
-        self.distro.poll(self.now, (&self.registry, &mut self.members), true, time, &mut out);
+        self.distro.poll(self.now, &self.registry, &mut self.members, true, time, &mut out);
         self.assert_invariants();
         let index = |node| self.members.all.iter().position(|member| member.peer.id() == Some(node)).expect("a member");
         out.into_iter().map(|(to, message)| (index(to), message)).collect()
@@ -437,7 +437,7 @@ fn what_was_on_its_way_when_a_stream_ended_is_told_again() {
 }
 
 #[test]
-fn a_new_life_is_told_of_what_is_ours_or_nobodys() {
+fn a_new_incarnation_is_told_of_what_is_ours_or_nobodys() {
     let mut side = Side::new();
     side.publish("own", instances([1]));
     side.learn(&told("thirds", 5, THIRD, 2));
@@ -456,7 +456,7 @@ fn a_new_life_is_told_of_what_is_ours_or_nobodys() {
 }
 
 #[test]
-fn a_grave_is_kept_until_all_know_it() {
+fn a_tombstone_is_kept_until_all_know_it() {
     let mut side = Side::linked();
     side.publish("a", instances([1]));
     side.settle();
@@ -476,7 +476,7 @@ fn a_grave_is_kept_until_all_know_it() {
 }
 
 #[test]
-fn graves_are_bounded_and_a_node_alone_needs_none() {
+fn tombstones_are_bounded_and_a_node_alone_needs_none() {
     let mut side = Side::new();
     (side.distro, side.members) = (Distro::new(OWN, LeaseSettings::DEFAULT), members(&[]));
     side.publish("a", instances([1]));
@@ -487,11 +487,12 @@ fn graves_are_bounded_and_a_node_alone_needs_none() {
     for grave in 0..=limits::TOMBSTONES {
         let client = ClientId::from(compact_str::format_compact!("g{grave:06}").as_str());
         let id = PublicationId { client, service: gone.id.service.clone() };
-        side.distro.learned(
+        side.distro.record_replica(
             side.now,
             &PublicationState { id, ..gone.clone() },
             None,
-            (&side.registry, &mut side.members),
+            &side.registry,
+            &mut side.members,
         );
         side.now = side.now + 1;
     }

@@ -13,7 +13,7 @@ use roster_model::{Cause, ClientId, CloseReason, Incarnation, PublicationId, Ste
 
 use crate::{
     distro::{Distro, Tombstone, ownership::Lease, record::RecordNo},
-    membership::Members,
+    membership::{Contact, Members},
     registry::{Publisher, Registry, ServiceNo},
 };
 
@@ -28,28 +28,31 @@ pub(crate) struct ClientHold {
     pub(crate) closed: Option<CloseReason>,
 }
 
-/// A client whose publications this node gives up.
+/// A disconnected client whose publications are being detached, one batch in each poll.
 #[derive(Debug)]
 pub(super) struct DetachingClient {
     client: ClientId,
-    /// The last service that is done.
+    /// The last service whose publication is detached. None before the first.
     after: Option<ServiceNo>,
     hold: ClientHold,
 }
 
 impl Distro {
-    /// A life of another node says that it serves at this time.
-    pub(crate) fn serves(&mut self, life: Incarnation, at: SteadyTime) {
-        let served = self.served.entry(life).or_insert(at);
+    /// Records that a peer incarnation accepted clients at this time. A client that was connected here by then cannot
+    /// have lost that peer, so it is no successor of the peer's clients.
+    pub(crate) fn record_serving(&mut self, incarnation: Incarnation, at: SteadyTime) {
+        let served = self.served.entry(incarnation).or_insert(at);
         *served = at.max(*served);
     }
 
-    /// Gives up the publications of a client whose connection has ended. They get a lease, as if this node had died.
+    /// Schedules the detaching of all publications of a disconnected client. They lose their owner and get a lease, as
+    /// if this node had died, so that they stay listed while the client reconnects.
     pub(crate) fn detach(&mut self, client: ClientId, hold: ClientHold) {
         self.detaching.push_back(DetachingClient { client, after: None, hold });
     }
 
-    pub(super) fn detach_some(&mut self, now: Tick, registry: &Registry, members: &mut Members) {
+    /// Detaches the next batch of the publications that [`Self::detach`] has scheduled, and tells the members.
+    pub(super) fn detach_batch(&mut self, now: Tick, registry: &Registry, members: &mut Members) {
         for _ in 0..limits::EXPIRED_PER_POLL {
             let Some(DetachingClient { client, after, hold }) = self.detaching.front_mut() else { return };
             let client = registry.client_no(client);
@@ -66,25 +69,27 @@ impl Distro {
             // After a pause that was longer than the lease, the others may have forgotten it, and must not list it again. This node
             // keeps it only until it has caught up with them.
             if hold.until > now || hold.closed.is_some() {
-                members.mark(now, number);
+                members.schedule_sync(now, number);
             }
         }
     }
 
-    /// The record of what a publisher publishes or published.
+    /// The record or tombstone of a publisher's publication for `service`. `None` if Distro has neither.
     fn record_of(&self, service: ServiceNo, publisher: &Publisher, registry: &Registry) -> Option<RecordNo> {
         let service = registry.service(service).key.clone();
         self.records.find(&PublicationId { client: publisher.client.id.clone(), service })
     }
 
-    /// If `ended` was removed while a publication of the same program hid it, that one is its successor.
+    /// Records in the tombstone of `ended` which publication succeeds it: the one of the same program that hid it in
+    /// lists.
     ///
-    /// The node of the successor tells all others. Their leases may last longer, and it could not end them later, when its client
-    /// deregisters.
+    /// If this node owns the successor, it sends the tombstone to all members. Their leases of `ended` may last longer,
+    /// and the old instance would reappear there when the client deregisters.
     pub(crate) fn name_successor(
         &mut self,
         now: Tick,
-        (service, ended): (ServiceNo, &Publisher),
+        service: ServiceNo,
+        ended: &Publisher,
         registry: &Registry,
         members: &mut Members,
     ) {
@@ -95,14 +100,19 @@ impl Distro {
         let shown = same.max_by_key(|other| other.order()).filter(|other| other.order() > ended.order());
         *successor = shown.map(|other| other.client.id.clone());
         if self.successor(number).is_some_and(|successor| self.records.get(successor).owner() == self.this) {
-            // A member may get this only when the successor has ended too.
+            // The successor may have ended too by the time the tombstone is sent. The cause still shows that the client
+            // moved.
             let cause = self.tombstones.get_mut(number).and_then(|tombstone| tombstone.cause.as_mut());
-            cause.filter(|cause| cause.is_lease_over()).into_iter().for_each(|cause| *cause = Cause::Replaced);
-            members.mark(now, number);
+            if let Some(cause) = cause.filter(|cause| cause.is_lease_over()) {
+                *cause = Cause::Replaced;
+            }
+            members.schedule_sync(now, number);
         }
     }
 
-    /// The living successor of a removed publication. The client may have moved several times.
+    /// The publication that replaced a removed one when its client reconnected. Follows the chain of tombstones,
+    /// because the client may have moved several times. `None` if no existing publication is found within
+    /// [`limits::SUCCESSORS`] steps.
     pub(super) fn successor(&self, number: RecordNo) -> Option<RecordNo> {
         let next = |number: &RecordNo| {
             let client = self.tombstones.get(*number)?.successor.clone()?;
@@ -112,44 +122,51 @@ impl Distro {
         successors.find(|number| self.records.get(*number).location.is_some())
     }
 
-    /// A client of this node has ended or repeated a publication. Ends the leases of what it published before it moved, so that
-    /// this is not shown again. Returns what the caller must remove from the registry.
+    /// Ends the leases of what a local client published over earlier connections, because it has now removed or
+    /// overwritten the same addresses (`ended`). Otherwise the old instances would reappear. Returns the publications
+    /// that the caller must remove from the registry.
     pub(crate) fn end_replaced(
         &mut self,
         now: Tick,
-        (service, ended): (ServiceNo, &Publisher),
+        service: ServiceNo,
+        ended: &Publisher,
         registry: &Registry,
         members: &mut Members,
     ) -> Vec<PublicationId> {
         let mut replaced = Vec::new();
-        for number in self.predecessors((service, ended), registry, members) {
+        for number in self.predecessors(service, ended, registry, members) {
             let tombstone = Tombstone { cause: Some(Cause::Replaced), successor: Some(ended.client.id.clone()) };
-            members.mark(now, number);
+            members.schedule_sync(now, number);
             replaced.push(self.end_lease(now, number, tombstone, members));
         }
         replaced
     }
 
-    /// The publications without a living owner that share an address with `own`, unless something shows that they are of another client.
+    /// The publications that the client of `own` probably made over earlier connections: they are older, share an
+    /// address and the client attributes with `own`, and their owner is dead or unreachable. An owner with several
+    /// candidates contributes none.
     fn predecessors(
         &self,
-        (service, own): (ServiceNo, &Publisher),
+        service: ServiceNo,
+        own: &Publisher,
         registry: &Registry,
         members: &Members,
     ) -> Vec<RecordNo> {
-        if self.orphans.is_empty() && members.out_of_touch().next().is_none() {
+        if self.orphans.is_empty() && members.are_all_current() {
             return Vec::new();
         }
         let connected = members.clock.at(own.client.since) + limits::STEADY_SKEW_MILLIS;
-        // None if a node had several. A client has one connection at a time, so not all of them are its own.
+        // The candidate of each former owner. None if it had several: a client has one connection at a time, so some of
+        // them belong to another process, and it is unknown which.
         let mut by_owner: BTreeMap<Incarnation, Option<RecordNo>> = BTreeMap::new();
         for other in registry.overlapping(service, &own.client.id, own.instances()) {
             let Some(number) = self.record_of(service, &other, registry) else { continue };
             let owner = self.records.get(number).owner();
             let is_orphan = self.orphans.get(number).is_some() && !members.cluster().is_alive(owner);
             // Without a majority the death of the owner is not confirmed. If it returns, it corrects this.
-            let is_lost =
-                is_orphan || (!other.client.id.is_address() && members.out_of_touch().any(|life| life == owner));
+            let is_lost = is_orphan
+                || (!other.client.id.is_address()
+                    && members.contact(owner).is_some_and(|contact| contact != Contact::Current));
             let served = owner.detached_since().or_else(|| self.served.get(&owner).copied());
             let were_both_connected = served.is_some_and(|served| served > connected);
             let is_same_client = other.client.attributes() == own.client.attributes() && !were_both_connected;

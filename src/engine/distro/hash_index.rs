@@ -7,7 +7,8 @@ use hashbrown::HashTable;
 
 use crate::distro::record::{Location, RecordNo};
 
-/// Parts of a [`HashIndex`]. One that grows reads and moves all its records, so there are many small ones.
+/// The number of shards of a [`HashIndex`]. A hash table rehashes all its entries when it grows, under the node's lock.
+/// Many small tables keep that pause short.
 const PARTS: usize = 256;
 
 /// The hash of a location.
@@ -36,7 +37,7 @@ impl HashIndex {
         self.0.iter().map(HashTable::len).sum()
     }
 
-    /// The record with this hash that `is` the one.
+    /// The record with this hash for which `is` returns true. The index stores no keys, so the caller compares them.
     pub(super) fn find(&self, hash: u64, is: impl Fn(RecordNo) -> bool) -> Option<RecordNo> {
         let (part, hash) = split(hash);
         self.0[part].find(hash, |number| is(*number)).copied()
@@ -48,19 +49,19 @@ impl HashIndex {
         self.0[part].insert_unique(hash, number, |number| split(hash_of(*number)).1);
     }
 
-    /// Removes a record that is there.
+    /// Removes a record. Panics unless it was inserted with this hash.
     pub(super) fn remove(&mut self, hash: u64, number: RecordNo) {
         let (part, hash) = split(hash);
         let found = self.0[part].find_entry(hash, |found| *found == number);
         found.expect("the record is found by its hash").remove();
     }
 
-    /// How many records are in one part.
+    /// The number of records whose hash has `part` as its low byte.
     pub(super) fn part_len(&self, part: u8) -> usize {
         self.0[usize::from(part)].len()
     }
 
-    /// The records in one part, in no order.
+    /// The records whose hash has `part` as its low byte, in no order.
     pub(super) fn part(&self, part: u8) -> impl Iterator<Item = RecordNo> {
         self.0[usize::from(part)].iter().copied()
     }

@@ -1,6 +1,7 @@
 //! Selects the publications that this node persists, to restore them after a restart.
 //!
-//! The file on disk is numbered like the records here. Whoever writes it asks for what changed since it asked last.
+//! An entry of the journal file has the number of its record here. The writer of the file regularly asks for the
+//! records that changed since its last call.
 
 use std::collections::BTreeSet;
 
@@ -17,24 +18,26 @@ use crate::{
 /// A batch of changes to the journal.
 #[derive(Clone, Debug)]
 pub struct JournalBatch {
-    /// When they were read.
+    /// The times of the node's clocks when the batch was made.
     pub at: JournalTime,
-    /// A lease in them is its end by [`JournalTime::leases`].
+    /// Record numbers with their states. None deletes the entry. Here the `lease` of a state is not a duration, but its
+    /// end on the clock [`JournalTime::leases`], so that it need not be rewritten as time passes.
     pub entries: Vec<JournalEntry>,
-    /// Whether to ask again at once.
+    /// Whether more changes wait, so that the writer should ask again at once.
     pub more: bool,
 }
 
-/// The records that may differ from the journal: those with a mark, and all from `rest` on.
+/// The records that may differ from the journal: those in `flagged`, and all from the number `rest` on, which were never
+/// written.
 #[derive(Debug, Default)]
 pub(super) struct DirtyRecords {
-    marks: BTreeSet<RecordNo>,
+    flagged: BTreeSet<RecordNo>,
     rest: RecordNo,
-    /// Where this pass over the records has come to. A record that changes behind it waits for the next pass, so each pass
+    /// The cursor of the current pass. A record that changes behind the cursor waits for the next pass. So each pass
     /// ends, however fast records change.
     next: RecordNo,
     /// Replicas that are persisted only while they are new, due when they no longer are.
-    copies: DelayedTasks<RecordNo, ()>,
+    recent_replicas: DelayedTasks<RecordNo, ()>,
 }
 
 fn next(number: RecordNo) -> RecordNo {
@@ -42,20 +45,20 @@ fn next(number: RecordNo) -> RecordNo {
 }
 
 impl DirtyRecords {
-    /// A record changed, or is gone.
+    /// Flags a record that changed or was removed, so that the next pass writes it.
     pub(super) fn mark(&mut self, number: RecordNo) {
         if number < self.rest {
-            self.marks.insert(number);
+            self.flagged.insert(number);
         }
     }
 
-    /// The next record of this pass; none at its end. `end`: behind all records.
+    /// Takes the next dirty record of this pass. None ends the pass. `end` is greater than all record numbers.
     fn pop(&mut self, end: RecordNo) -> Option<RecordNo> {
-        let marked = self.marks.range(self.next..).next().copied();
+        let marked = self.flagged.range(self.next..).next().copied();
         let number = marked.or_else(|| (self.rest < end).then_some(self.rest));
         match marked {
             Some(number) => {
-                self.marks.remove(&number);
+                self.flagged.remove(&number);
             }
             None => self.rest = number.map_or(self.rest, next),
         }
@@ -71,7 +74,8 @@ impl Distro {
     /// has new replicas: they may just have changed their owner, so that no other journal has them.
     pub(crate) fn journal_batch(
         &mut self,
-        (now, at): (Tick, Millis),
+        now: Tick,
+        at: Millis,
         all: bool,
         members: &Members,
         registry: &Registry,
@@ -81,18 +85,19 @@ impl Distro {
         }
         let dirty = &mut self.records.dirty;
         for _ in 0..limits::JOURNAL_BATCH {
-            let Some((number, ())) = dirty.copies.pop_due(now) else { break };
+            let Some((number, ())) = dirty.recent_replicas.pop_due(now) else { break };
             dirty.mark(number);
         }
         let time = JournalTime { hybrid: at, steady: members.clock.at(now), leases: self.orphans.elapsed(now) };
-        let (mut entries, mut instances) = (Vec::new(), 0);
+        let mut entries = Vec::new();
+        let mut instances = 0;
         while entries.len() < limits::JOURNAL_BATCH && instances < limits::SYNC_INSTANCES {
             let end = self.records.end();
             let Some(number) = self.records.dirty.pop(end) else {
-                let more = self.records.dirty.copies.next_due().is_some_and(|due| due <= now);
+                let more = self.records.dirty.recent_replicas.next_due().is_some_and(|due| due <= now);
                 return JournalBatch { at: time, entries, more };
             };
-            let state = self.is_persisted(number, (now, at), members.cluster()).then(|| {
+            let state = self.is_persisted(number, now, at, members.cluster()).then(|| {
                 let state = self.read(now, number, registry);
                 PublicationState { lease: state.lease.map(|left| time.leases + left), ..state }
             });
@@ -103,22 +108,25 @@ impl Distro {
         JournalBatch { at: time, entries, more: true }
     }
 
-    fn is_persisted(&mut self, number: RecordNo, (now, at): (Tick, Millis), cluster: &Cluster) -> bool {
+    /// Whether a record belongs in the journal now. If it does only because it is a recent replica, this also schedules
+    /// its removal. `at` is hybrid time.
+    fn is_persisted(&mut self, number: RecordNo, now: Tick, at: Millis, cluster: &Cluster) -> bool {
         let Some(record) = self.records.try_get(number).filter(|record| record.location.is_some()) else {
             return false;
         };
-        let (owner, new_until) = (record.owner(), record.version().heard.millis() + limits::JOURNAL_OF_ALL_MILLIS);
+        let owner = record.owner();
+        let new_until = record.version().heard.millis() + limits::JOURNAL_OF_ALL_MILLIS;
         if self.persists(owner, cluster) {
             return true;
         }
         if new_until >= at {
-            self.records.dirty.copies.add(number, (), now + (new_until - at + 1));
+            self.records.dirty.recent_replicas.add(number, (), now + (new_until - at + 1));
         }
         new_until >= at
     }
 
-    /// Whether this node keeps what a life of a node owns. Orphans too: this life may be short, and the disk of another owner
-    /// may be gone with it.
+    /// Whether this node journals the publications of `owner`: its own, and those of dead incarnations, whose disks may
+    /// be lost.
     fn persists(&self, owner: Incarnation, cluster: &Cluster) -> bool {
         owner.node == self.this.node || !cluster.is_alive(owner)
     }

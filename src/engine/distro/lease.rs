@@ -1,6 +1,6 @@
 //! How long the instances of a client stay while it looks for another connection (decision 60).
 //!
-//! The defaults are the times that `tests/clients/faults` measures with the official SDKs, with a margin. `docs/clients.md` has them.
+//! The defaults are the times that `tests/clients/faults` measures with the official SDKs, with a margin. `docs/reference/clients.md` has them.
 
 use roster_model::{Millis, Sdk, limits};
 use strum::VariantNames;
@@ -13,7 +13,7 @@ impl SdkLeases {
     /// For the SDKs that were not measured.
     const UNMEASURED: Self = Self([35_000; Sdk::VARIANTS.len()]);
 
-    /// The same with another lease for one SDK.
+    /// Returns these leases with that of one SDK replaced.
     #[must_use]
     pub const fn with(mut self, sdk: Sdk, lease: Millis) -> Self {
         self.0[sdk as usize] = lease;
@@ -25,7 +25,7 @@ impl SdkLeases {
         self.0[sdk as usize]
     }
 
-    /// The same, but no lease is longer than that of its SDK in `other`.
+    /// Returns the shorter of the two leases for each SDK.
     #[must_use]
     pub fn at_most(&self, other: &Self) -> Self {
         Self(std::array::from_fn(|sdk| self.0[sdk].min(other.0[sdk])))

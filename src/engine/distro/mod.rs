@@ -1,17 +1,17 @@
 //! Replicates ephemeral instances to all nodes (Nacos `DistroProtocol` with `DistroClientDataProcessor`).
 //!
-//! A publication is what one client publishes for one service. It has a version, and an owner, which is the only node that
-//! changes it. Each is replicated on its own. This module has a `record` of each publication. The instances stay in the registry
-//! and are read when they are sent. What each member lacks is in its `Progress`.
+//! A publication is what one client publishes for one service. It has a version, and an owner, which is the only node
+//! that changes it. This module keeps a record with that metadata for each publication. The instances stay in the
+//! registry, and are read when they are sent. `docs/development/distro.md` specifies the protocol: read it first.
 //!
 //! An older state never replaces a newer one. Publications of a dead node stay until their lease ends. Anti-entropy compares
 //! digests with the owner every few seconds, and resends only what differs. Work on all publications is done in batches, so each
 //! call is bounded.
 //!
-//! `progress.rs` has the delayed sync tasks for each member, and `responsible_node.rs` hashes HTTP clients to their owners.
-//! `sync.rs` builds the messages, `verify.rs` is anti-entropy, `ownership.rs` has leases and takeover, `lease.rs` their lengths,
-//! `handover.rs` the rules
-//! for clients that move, and `journal.rs` selects what is persisted.
+//! `progress.rs` has the delayed sync tasks for each member, and `responsible_node.rs` hashes HTTP clients to their
+//! owners. `sync.rs` builds the messages, and `verify.rs` is anti-entropy. `ownership.rs` has leases and takeover,
+//! `lease.rs` the lengths of leases, and `handover.rs` the rules for clients that move. `journal.rs` selects what is
+//! persisted.
 
 mod digest;
 #[cfg(test)]
@@ -49,7 +49,7 @@ use roster_model::{
 
 use crate::{membership::Members, registry::Registry, task::DelayedTasks};
 
-/// Numbers for operators.
+/// The gauges and counters of Distro, for metrics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DistroCounts {
     /// Publications, and tombstones.
@@ -58,13 +58,13 @@ pub struct DistroCounts {
     pub orphans: usize,
     /// Publications that are gone and remembered.
     pub tombstones: usize,
-    /// Publications of which a member lacks the newest state, for each such member.
+    /// Unsent or unacknowledged changes, summed over all members.
     pub pending: usize,
     /// States sent.
     pub sent: u64,
-    /// States taken from others.
+    /// Received states that were applied.
     pub taken: u64,
-    /// States that came and were older than what was known.
+    /// Received states that were older than the local ones.
     pub stale: u64,
     /// Messages with states that were not acknowledged in time.
     pub timeouts: u64,
@@ -76,16 +76,16 @@ pub struct DistroCounts {
     pub repaired_nothing: u64,
     /// Publications removed because their lease ran out.
     pub leases_over: u64,
-    /// Publications of clients known by their address that this node took over from others.
+    /// Publications of HTTP clients that this node took over from other nodes.
     pub claimed: u64,
 }
 
 /// How a received state compares with the local one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum StateComparison {
-    /// It is about a client of this node, and only this node knows the state of that.
+    /// The state is about a client of this node, which no other node can know better.
     Ours,
-    /// It is known.
+    /// The state has the local version, and does not replace the local state.
     Known,
     /// The local state is newer.
     Older,
@@ -93,7 +93,7 @@ pub(crate) enum StateComparison {
     Newer,
 }
 
-/// A publication that is gone.
+/// The memory of a removed publication. It keeps a delayed older state from bringing the publication back.
 #[derive(Debug)]
 struct Tombstone {
     /// Why it ended. None if nobody said that.
@@ -118,22 +118,22 @@ pub(crate) struct Distro {
     records: RecordTable,
     /// Publications without a living owner, due at the end of their lease.
     orphans: DelayedTasks<RecordNo, Lease>,
-    /// Publications that are gone, due when that may be forgotten.
+    /// Removed publications, each due at the latest time to forget it.
     tombstones: DelayedTasks<RecordNo, Tombstone>,
-    /// Copies whose client is known by its address, due when this node may have to take them over.
-    reviews: DelayedTasks<RecordNo, ()>,
-    /// Clients whose publications this node gives up, some at a time.
+    /// Replicas of HTTP clients, each due when this node must check whether to take it over.
+    takeovers: DelayedTasks<RecordNo, ()>,
+    /// Disconnected clients whose publications are still to be detached.
     detaching: VecDeque<DetachingClient>,
-    /// When lives of other nodes last said that they serve.
+    /// For each peer incarnation, when it last reported that it accepts clients.
     served: BTreeMap<Incarnation, SteadyTime>,
-    /// When lives of nodes ended. Leases run from then.
+    /// For each dead or leaving incarnation, when this node learned of its end. Leases count from that time.
     ended: BTreeMap<Incarnation, Tick>,
-    /// Where the look at all records goes on that began when members changed.
-    unsettled: Option<RecordNo>,
-    /// When this node last did what was due.
-    looked: Tick,
-    /// When the members last changed, or did not all hear each other.
-    troubled: Tick,
+    /// The cursor of the scan over all records that follows a change of the members. None if no scan runs.
+    reconcile_from: Option<RecordNo>,
+
+    /// The last time at which the members changed or could not all reach each other. Tombstones are kept longer after
+    /// that.
+    last_disruption: Tick,
     counts: DistroCounts,
 }
 
@@ -143,7 +143,7 @@ fn shared_id((service, client): Location, registry: &Registry) -> PublicationId 
 }
 
 impl Distro {
-    /// Knows of no publication yet.
+    /// The empty state of the incarnation `this`.
     pub(crate) fn new(this: Incarnation, leases: LeaseSettings) -> Self {
         Self {
             this,
@@ -152,18 +152,18 @@ impl Distro {
             records: RecordTable::default(),
             orphans: DelayedTasks::default(),
             tombstones: DelayedTasks::default(),
-            reviews: DelayedTasks::default(),
+            takeovers: DelayedTasks::default(),
             detaching: VecDeque::new(),
             served: BTreeMap::new(),
             ended: BTreeMap::new(),
-            unsettled: None,
-            looked: Tick::default(),
-            troubled: Tick::default(),
+            reconcile_from: None,
+
+            last_disruption: Tick::default(),
             counts: DistroCounts::default(),
         }
     }
 
-    /// Numbers for operators.
+    /// The current gauges and counters, for metrics.
     pub(crate) fn counts(&self, members: &Members) -> DistroCounts {
         DistroCounts {
             records: self.records.len(),
@@ -174,22 +174,24 @@ impl Distro {
         }
     }
 
-    /// How many publications other nodes own.
-    pub(crate) fn copies(&self) -> usize {
+    /// The number of publications that this incarnation does not own, including those without a living owner.
+    pub(crate) fn replica_count(&self) -> usize {
         self.records.living() - self.owned_by(self.this)
     }
 
-    /// How many publications a life of a node owns.
-    pub(crate) fn owned_by(&self, life: Incarnation) -> usize {
-        self.records.holdings(life).map_or(0, |holdings| holdings.count)
+    /// How many publications an incarnation owns.
+    pub(crate) fn owned_by(&self, incarnation: Incarnation) -> usize {
+        self.records.totals(incarnation).map_or(0, |totals| totals.count)
     }
 
-    /// A client of this node changed what it publishes. This node owns that from now on. `next` makes a newer version.
-    pub(crate) fn changed(
+    /// Records a write by a local client: this node becomes the owner, and a sync task is scheduled for each member.
+    /// `next` computes the new version from the previous one.
+    pub(crate) fn record_write(
         &mut self,
         now: Tick,
         location: Location,
-        (registry, members): (&Registry, &mut Members),
+        registry: &Registry,
+        members: &mut Members,
         next: impl FnOnce(Version) -> Version,
     ) {
         let id = shared_id(location, registry);
@@ -197,25 +199,29 @@ impl Distro {
         let number = self.records.put(&id, Some(location), version, self.this, None);
         self.orphans.remove(number);
         self.tombstones.remove(number);
-        self.reviews.remove(number);
-        members.mark(now, number);
+        self.takeovers.remove(number);
+        members.schedule_sync(now, number);
     }
 
-    /// A client of this node does not publish for a service any more. `next` makes a newer version.
-    pub(crate) fn withdrawn(
+    /// Records that a local client no longer publishes for a service, and schedules the tombstone for all members.
+    /// `next` computes the new version from the previous one.
+    pub(crate) fn record_removal(
         &mut self,
         now: Tick,
         location: Location,
         members: &mut Members,
-        (cause, next): (&Cause, impl FnOnce(Version) -> Version),
+        cause: &Cause,
+        next: impl FnOnce(Version) -> Version,
     ) {
         let Some(number) = self.records.at(location) else { return };
         let record = self.records.get(number);
-        let (id, version) = (record.id.clone(), next(record.version()));
-        self.add_tombstone(now, &id, (version, self.this, cause.clone().into()), members);
+        let id = record.id.clone();
+        let version = next(record.version());
+        self.add_tombstone(now, &id, version, self.this, cause.clone().into(), members);
     }
 
-    /// Compares a state with what is known. `from_owner`: whether its owner itself sent it.
+    /// Decides how a received state relates to the local one. `from_owner` is false if a third node relayed the state,
+    /// or if it comes from the journal. Changes nothing.
     pub(crate) fn compare_state(
         &self,
         state: &PublicationState,
@@ -243,7 +249,10 @@ impl Distro {
         }
     }
 
-    /// Only clients cause new versions. Within one, a publication is first owned, then perhaps detached, and then its lease ends.
+    /// Orders two states with the same version (exceptions 4 to 6 of the merge rule).
+    ///
+    /// Only clients cause new versions. So within one version a publication is first owned, then perhaps detached, and
+    /// finally removed at the end of its lease.
     fn compare_same_version(&self, number: RecordNo, state: &PublicationState, from_owner: bool) -> StateComparison {
         let record = self.records.get(number);
         let is_owned = !record.owner().is_detached();
@@ -256,7 +265,7 @@ impl Distro {
             StateComparison::Newer
         } else if state.publication.is_some()
             && state.lease.is_some()
-            && self.ended(&state.id) == Some(&Cause::Replaced)
+            && self.end_cause(&state.id) == Some(&Cause::Replaced)
         {
             StateComparison::Older
         } else {
@@ -271,7 +280,7 @@ impl Distro {
         one.is_some_and(|location| self.owns(location))
     }
 
-    /// The version of a publication, or of its removal.
+    /// The version of a publication or of its tombstone. `None` if this node has neither.
     pub(crate) fn version(&self, id: &PublicationId) -> Option<Version> {
         self.records.find(id).map(|number| self.records.get(number).version())
     }
@@ -281,13 +290,15 @@ impl Distro {
         self.records.at(location).is_some_and(|number| self.records.get(number).owner() == self.this)
     }
 
-    /// Records a newer state. `location`: where the publication is in the registry now; none if it is gone.
-    pub(crate) fn learned(
+    /// Records a state from another node or the journal that the registry has just applied, and starts its lease or
+    /// takeover if it needs one. `location` is its place in the registry, or None if the state is a removal.
+    pub(crate) fn record_replica(
         &mut self,
         now: Tick,
         state: &PublicationState,
         location: Option<Location>,
-        (registry, members): (&Registry, &mut Members),
+        registry: &Registry,
+        members: &mut Members,
     ) {
         self.counts.taken += 1;
         let PublicationState { id, version, owner, .. } = state;
@@ -306,7 +317,7 @@ impl Distro {
                 lease_end = lease_end.max(known);
                 self.orphans.remove(number);
             }
-            self.settle(now, number, members.cluster(), |_, _| Some(lease_end));
+            self.reconcile(now, number, members.cluster(), |_, _| Some(lease_end));
             if let Some(Cause::ReconnectLeaseOver(reason)) = state.ended
                 && let Some(lease) = self.orphans.get_mut(number)
             {
@@ -315,16 +326,17 @@ impl Distro {
             Some(number)
         } else {
             let tombstone = Tombstone { cause: state.ended.clone(), successor: state.successor.clone() };
-            self.add_tombstone(now, id, (*version, *owner, tombstone), members);
+            self.add_tombstone(now, id, *version, *owner, tombstone, members);
             self.records.find(id)
         };
         if let Some(number) = number {
-            // The owner tells the newer state itself.
-            members.forget(number);
+            // The owner sends the newer state itself, so this node's pending sync tasks are obsolete.
+            members.cancel_sync(number);
         }
     }
 
-    /// The state of a publication, as other nodes are told it.
+    /// The state of a publication as it is sent to other nodes. Also enters its hash into the digest, if that is still
+    /// to do. `None` if there is neither a publication nor a tombstone.
     pub(crate) fn state(
         &mut self,
         now: Tick,
@@ -336,21 +348,27 @@ impl Distro {
     }
 
     /// Why a publication ended, as far as this node knows and remembers it.
-    pub(crate) fn ended(&self, id: &PublicationId) -> Option<&Cause> {
+    pub(crate) fn end_cause(&self, id: &PublicationId) -> Option<&Cause> {
         self.tombstones.get(self.records.find(id)?)?.cause.as_ref()
     }
 
-    /// Replaces a publication with a tombstone, which stays until all members know it.
+    /// Replaces the record of a publication with a tombstone, and cancels its lease and takeover. If `owner` is this
+    /// incarnation, schedules the tombstone for all members. Does not change the registry.
+    ///
+    /// A node without other members forgets the record instead. Beyond [`limits::TOMBSTONES`], the oldest tombstone is
+    /// dropped.
     fn add_tombstone(
         &mut self,
         now: Tick,
         id: &PublicationId,
-        (version, owner, tombstone): (Version, Incarnation, Tombstone),
+        version: Version,
+        owner: Incarnation,
+        tombstone: Tombstone,
         members: &mut Members,
     ) {
         let number = self.records.put(id, None, version, owner, None);
         self.orphans.remove(number);
-        self.reviews.remove(number);
+        self.takeovers.remove(number);
         if members.is_alone() {
             self.forget(number, members);
             return;
@@ -358,7 +376,7 @@ impl Distro {
         self.tombstones.remove(number);
         self.tombstones.add(number, tombstone, now + limits::TOMBSTONE_MILLIS);
         if owner == self.this {
-            members.mark(now, number);
+            members.schedule_sync(now, number);
         }
         if self.tombstones.len() > limits::TOMBSTONES
             && let Some((oldest, _)) = self.tombstones.pop_due(Tick(u64::MAX))
@@ -367,27 +385,28 @@ impl Distro {
         }
     }
 
+    /// Deletes a record with its timers and sync tasks, so that its number can be reused.
     fn forget(&mut self, number: RecordNo, members: &mut Members) {
         self.orphans.remove(number);
         self.tombstones.remove(number);
-        self.reviews.remove(number);
-        members.forget(number);
+        self.takeovers.remove(number);
+        members.cancel_sync(number);
         self.records.remove(number);
     }
 
     /// When [`Distro::expire`] has something to do.
     pub(crate) fn next_due(&self) -> Option<Tick> {
-        let unsettled = (self.unsettled.is_some() || !self.detaching.is_empty()).then_some(Tick::default());
-        let tasks = [self.orphans.next_due(), self.next_forgotten(), self.reviews.next_due()];
-        tasks.into_iter().chain([unsettled]).flatten().min()
+        let reconcile_from = (self.reconcile_from.is_some() || !self.detaching.is_empty()).then_some(Tick::default());
+        let tasks = [self.orphans.next_due(), self.next_tombstone_expiry(), self.takeovers.next_due()];
+        tasks.into_iter().chain([reconcile_from]).flatten().min()
     }
 
-    /// Panics when a part contradicts itself or the registry.
+    /// Panics if records, tombstones and timers disagree with each other or with the registry.
     pub(crate) fn assert_invariants(&self, registry: &Registry) {
         self.records.assert_invariants();
         for (number, record) in self.records.all() {
-            let buried = self.tombstones.get(number).is_some();
-            assert_eq!(buried, record.location.is_none(), "{} is gone and buried, or neither", record.id);
+            let has_tombstone = self.tombstones.get(number).is_some();
+            assert_eq!(has_tombstone, record.location.is_none(), "{} is gone and buried, or neither", record.id);
             let Some((service, client)) = record.location else { continue };
             assert_eq!(registry.client(client).id, record.id.client, "a record leads to its client");
             assert_eq!(*registry.service(service).key, *record.id.service, "a record leads to its service");
@@ -399,6 +418,6 @@ impl Distro {
         }
         self.orphans.assert_invariants();
         self.tombstones.assert_invariants();
-        self.reviews.assert_invariants();
+        self.takeovers.assert_invariants();
     }
 }

@@ -30,7 +30,8 @@ impl Lease {
         Self { extended: 0, closed }
     }
 
-    /// Why the publication ends with this lease.
+    /// The cause to record when this lease expires: the closed connection if there was one, or else the loss of
+    /// `owner`.
     pub(super) fn cause(&self, owner: Incarnation) -> Cause {
         self.closed.map_or(Cause::LeaseOver(owner.node), Cause::ReconnectLeaseOver)
     }
@@ -39,7 +40,7 @@ impl Lease {
 /// What the caller of [`Distro::expire`] must do.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum LeaseAction {
-    /// Remove a copy from the registry. Its lease is over.
+    /// Remove this replica from the registry, because its lease has ended.
     Gone(PublicationId, Cause),
     /// Expect the heartbeats of a publication, which this node owns now.
     TakenOver(Location),
@@ -51,7 +52,8 @@ impl Distro {
         self.leases.node.of(client.sdk())
     }
 
-    /// What is left of the lease of a state. All of it, if it has not begun.
+    /// The milliseconds for which a received state may stay without an owner: the rest of its lease, or a whole lease
+    /// if that has not begun. Never more than this node's setting.
     pub(super) fn remaining_lease(&self, state: &PublicationState) -> Millis {
         self.node_lease(&state.attributes).min(state.lease.unwrap_or(Millis::MAX))
     }
@@ -61,40 +63,50 @@ impl Distro {
         2 * self.leases.node.longest() + 2 * limits::VERIFY_MILLIS
     }
 
-    /// Follows what happened to members. Looks at some publications of other nodes now, and at the rest with the next calls of
-    /// [`Distro::expire`]. Returns the cluster as it was, if it changed.
-    pub(crate) fn follow(&mut self, now: Tick, registry: &Registry, members: &mut Members) -> Option<Arc<Cluster>> {
+    /// Applies changes of the members: records which incarnations have ended, publishes the new cluster view, and
+    /// begins a scan that gives the affected replicas a lease or a new owner. [`Distro::expire`] continues the scan.
+    /// Returns the previous view if the view changed.
+    pub(crate) fn apply_transitions(
+        &mut self,
+        now: Tick,
+        registry: &Registry,
+        members: &mut Members,
+    ) -> Option<Arc<Cluster>> {
         for transition in std::mem::take(&mut members.transitions) {
             match transition {
-                Transition::Returned(life) => {
-                    self.ended.remove(&life);
+                Transition::Returned(incarnation) => {
+                    self.ended.remove(&incarnation);
                 }
-                // One that ended before has done so for longer.
-                Transition::Confirmed(life) | Transition::Leaving(life) | Transition::Replaced(life) => {
-                    self.ended.entry(life).or_insert(now);
+                // Keep the earliest end time, because leases count from it.
+                Transition::Confirmed(incarnation)
+                | Transition::Leaving(incarnation)
+                | Transition::Replaced(incarnation) => {
+                    self.ended.entry(incarnation).or_insert(now);
                 }
-                // All leases are over.
-                Transition::GivenUp(life) => {
-                    self.ended.insert(life, Tick(now.0.saturating_sub(self.leases.node.longest())));
+                // The member has been silent for longer than any lease. Date its end back, so that no lease is left.
+                Transition::GivenUp(incarnation) => {
+                    self.ended.insert(incarnation, Tick(now.0.saturating_sub(self.leases.node.longest())));
                 }
             }
         }
         let before = members.publish()?;
-        self.troubled = now;
-        if !before.owns_alike(members.cluster()) {
-            self.unsettled = Some(RecordNo::default());
-            self.settle_some(now, members.cluster(), registry);
+        self.last_disruption = now;
+        if !before.has_same_owners(members.cluster()) {
+            self.reconcile_from = Some(RecordNo::default());
+            self.reconcile_batch(now, members.cluster(), registry);
         }
         members.hurry_heartbeats(now);
         Some(before)
     }
 
-    fn settle_some(&mut self, now: Tick, cluster: &Cluster, registry: &Registry) {
-        let Some(from) = self.unsettled else { return };
-        let (some, next) = self.records.stretch(from);
-        for number in some {
+    /// Continues the scan after a change of the members by one batch of records. At its end, forgets incarnations that
+    /// own nothing.
+    fn reconcile_batch(&mut self, now: Tick, cluster: &Cluster, registry: &Registry) {
+        let Some(from) = self.reconcile_from else { return };
+        let (batch, next) = self.records.batch_from(from);
+        for number in batch {
             let had_lease = self.orphans.get(number).is_some();
-            self.settle(now, number, cluster, |distro, record| {
+            self.reconcile(now, number, cluster, |distro, record| {
                 let (_, client) = record.location.filter(|_| distro.orphans.get(number).is_none())?;
                 let lease = distro.node_lease(registry.client(client).attributes());
                 #[cfg(feature = "failpoints")]
@@ -106,15 +118,16 @@ impl Distro {
                 self.note_lease(now, number);
             }
         }
-        self.unsettled = next;
+        self.reconcile_from = next;
         if next.is_none() {
             let records = &self.records;
-            self.ended.retain(|life, _| records.holdings(*life).is_some());
-            self.served.retain(|life, _| records.holdings(*life).is_some());
+            self.ended.retain(|incarnation, _| records.totals(*incarnation).is_some());
+            self.served.retain(|incarnation, _| records.totals(*incarnation).is_some());
         }
     }
 
-    /// Notes the lease of a publication for the flight recorder, if it has one.
+    /// Appends the lease of a publication to `begun_leases`, for the flight recorder. Does nothing if it has no lease,
+    /// or the lease is already over.
     pub(super) fn note_lease(&mut self, now: Tick, number: RecordNo) {
         let record = self.records.get(number);
         if let Some((location, lease)) = record.location.zip(self.orphans.get(number))
@@ -124,9 +137,12 @@ impl Distro {
         }
     }
 
-    /// Plans what happens to a copy. If its client is known by its address, another node takes it over. If not, and its owner
-    /// is not alive, it stays until the end of its `lease`: none if that is known.
-    pub(super) fn settle(
+    /// Sets the timers of a replica to match the current members.
+    ///
+    /// A replica of an HTTP client is checked for a takeover. A replica of a gRPC client gets a lease if its owner is
+    /// dead, and loses the lease if the owner is back. `lease` returns the end of the new lease, or None to keep the
+    /// current one.
+    pub(super) fn reconcile(
         &mut self,
         now: Tick,
         number: RecordNo,
@@ -143,9 +159,9 @@ impl Distro {
         let is_alive = cluster.is_alive(record.owner());
         if record.id.client.is_address() {
             let is_ours = cluster.responsible(&record.id.client) == self.this.node;
-            self.reviews.remove(number);
+            self.takeovers.remove(number);
             if is_ours || !is_alive {
-                self.reviews.add(number, (), if is_ours { now } else { now + limits::TAKE_OVER_MILLIS });
+                self.takeovers.add(number, (), if is_ours { now } else { now + limits::TAKE_OVER_MILLIS });
             }
         } else if is_alive {
             self.orphans.remove(number);
@@ -166,7 +182,8 @@ impl Distro {
         }
     }
 
-    /// The version stays. Nothing older brings the publication back, but its owner may return and say that it lives.
+    /// Replaces an ownerless publication with a tombstone of the same version, and returns its id. The version is kept
+    /// so that the owner can restore the publication if it was only unreachable.
     pub(super) fn end_lease(
         &mut self,
         now: Tick,
@@ -175,57 +192,63 @@ impl Distro {
         members: &mut Members,
     ) -> PublicationId {
         let record = self.records.get(number);
-        let (id, version, owner) = (record.id.clone(), record.version(), record.owner());
-        self.add_tombstone(now, &id, (version, owner, tombstone), members);
+        let id = record.id.clone();
+        let version = record.version();
+        let owner = record.owner();
+        self.add_tombstone(now, &id, version, owner, tombstone, members);
         id
     }
 
-    /// This node was asked to change a publication, or heard its client, and owns it from now on. Returns whether another node
-    /// owned it before.
+    /// Makes this node the owner of a publication of an HTTP client, with a version from `next`, and schedules it for
+    /// all members. Returns false, and does nothing, if the publication is unknown or this incarnation already owns it.
     pub(crate) fn claim(
         &mut self,
         now: Tick,
         location: Location,
-        (registry, members): (&Registry, &mut Members),
+        registry: &Registry,
+        members: &mut Members,
         next: impl FnOnce(Version) -> Version,
     ) -> bool {
-        let is_news = self.records.at(location).is_some_and(|number| self.records.get(number).owner() != self.this);
-        if is_news {
-            self.changed(now, location, (registry, members), next);
+        let is_takeover = self.records.at(location).is_some_and(|number| self.records.get(number).owner() != self.this);
+        if is_takeover {
+            self.record_write(now, location, registry, members, next);
             self.counts.claimed += 1;
         }
-        is_news
+        is_takeover
     }
 
-    /// Does what is due; bounded, call it again at [`Distro::next_due`]. `may_go` says whether a publication may be removed
-    /// now. If not, it is asked again later.
+    /// Does one batch of each kind of timed work: takeovers, detaching, the ends of leases, and forgetting tombstones.
+    /// Returns what the caller must do in the registry. Call it again at [`Distro::next_due`].
+    ///
+    /// `may_remove` lets self-preservation delay a removal. `next` computes the version of a publication that is taken
+    /// over.
     pub(crate) fn expire(
         &mut self,
         now: Tick,
-        (registry, members): (&Registry, &mut Members),
-        mut may_go: impl FnMut(Location) -> bool,
+        registry: &Registry,
+        members: &mut Members,
+        mut may_remove: impl FnMut(Location) -> bool,
         mut next: impl FnMut(Version) -> Version,
     ) -> Vec<LeaseAction> {
-        self.looked = now;
-        self.settle_some(now, members.cluster(), registry);
-        self.detach_some(now, registry, members);
+        self.reconcile_batch(now, members.cluster(), registry);
+        self.detach_batch(now, registry, members);
         let mut due = Vec::new();
         for _ in 0..limits::EXPIRED_PER_POLL {
-            let Some((number, ())) = self.reviews.pop_due(now) else { break };
-            due.extend(self.review(now, number, (registry, members), &mut next));
+            let Some((number, ())) = self.takeovers.pop_due(now) else { break };
+            due.extend(self.try_takeover(now, number, registry, members, &mut next));
         }
         for _ in 0..limits::EXPIRED_PER_POLL {
             let Some((number, mut lease)) = self.orphans.pop_due(now) else { break };
             let record = self.records.get(number);
             let owner = record.owner();
-            // Its owner may be back, and not settled yet.
+            // The owner may have returned, and the scan may not have reached this record yet.
             let Some(location) = record.location.filter(|_| !members.cluster().is_alive(owner)) else { continue };
             let leases = if lease.closed.is_some() { &self.leases.reconnect } else { &self.leases.node };
             let length = leases.of(registry.client(location.1).attributes().sdk());
             if lease.extended < length && members.may_have_successor(now, owner, length) {
                 lease.extended += limits::REPAIR_MILLIS;
                 self.orphans.add(number, lease, now + limits::REPAIR_MILLIS);
-            } else if may_go(location) {
+            } else if may_remove(location) {
                 self.counts.leases_over += 1;
                 let cause = lease.cause(owner);
                 due.push(LeaseAction::Gone(self.end_lease(now, number, cause.clone().into(), members), cause));
@@ -233,25 +256,27 @@ impl Distro {
                 self.orphans.add(number, lease, now + limits::SELF_PRESERVATION_RETRY_MILLIS);
             }
         }
-        self.forget_some(now, members);
+        self.forget_expired(now, members);
         due
     }
 
-    /// When the oldest tombstone may be forgotten: early if the cluster stays whole.
-    pub(super) fn next_forgotten(&self) -> Option<Tick> {
+    /// When the oldest tombstone may be forgotten. That is earlier while all members reach each other, because then
+    /// only a journal can still hold the publication.
+    pub(super) fn next_tombstone_expiry(&self) -> Option<Tick> {
         let latest = self.tombstones.next_due()?;
-        let buried = Tick(latest.0 - limits::TOMBSTONE_MILLIS);
-        Some(latest.min(buried.max(self.troubled) + self.journal_horizon()))
+        let removed_at = Tick(latest.0 - limits::TOMBSTONE_MILLIS);
+        Some(latest.min(removed_at.max(self.last_disruption) + self.journal_horizon()))
     }
 
-    fn forget_some(&mut self, now: Tick, members: &mut Members) {
-        if !members.is_whole() {
-            self.troubled = now;
+    /// Forgets a batch of expired tombstones. A tombstone that a member may still lack is kept.
+    fn forget_expired(&mut self, now: Tick, members: &mut Members) {
+        if !members.is_fully_connected() {
+            self.last_disruption = now;
         }
         for _ in 0..limits::EXPIRED_PER_POLL {
-            let due = self.next_forgotten().filter(|due| *due <= now);
+            let due = self.next_tombstone_expiry().filter(|due| *due <= now);
             let Some((number, tombstone)) = due.and_then(|_| self.tombstones.pop_due(Tick(u64::MAX))) else { break };
-            if members.all.iter().any(|member| member.progress.is_marked(number)) {
+            if members.all.iter().any(|member| member.progress.may_lack(number)) {
                 self.tombstones.add(number, tombstone, now + limits::TOMBSTONE_MILLIS);
             } else {
                 self.forget(number, members);
@@ -259,57 +284,58 @@ impl Distro {
         }
     }
 
-    /// Takes over a copy whose client is known by its address, if this node is responsible for it.
-    fn review(
+    /// Takes over a replica of an HTTP client if this node is responsible for the client. If another node is
+    /// responsible and the owner is dead, sends the replica to that node. Returns an action only after a takeover.
+    ///
+    /// Tries again later while this node does not serve, has not synced with a living owner, or waits for the other
+    /// node.
+    fn try_takeover(
         &mut self,
         now: Tick,
         number: RecordNo,
-        (registry, members): (&Registry, &mut Members),
+        registry: &Registry,
+        members: &mut Members,
         next: &mut impl FnMut(Version) -> Version,
     ) -> Option<LeaseAction> {
         let record = self.records.get(number);
-        let (location, owner, id) = (record.location?, record.owner(), record.id.clone());
+        let location = record.location?;
+        let owner = record.owner();
+        let id = record.id.clone();
         if owner == self.this {
             return None;
         }
         let cluster = members.cluster().clone();
-        let (responsible, is_alive) = (cluster.responsible(&id.client), cluster.is_alive(owner));
+        let responsible = cluster.responsible(&id.client);
+        let is_alive = cluster.is_alive(owner);
         if responsible != self.this.node {
             if !is_alive {
                 // The node that must take it over may not have it.
-                members.get_mut(responsible)?.progress.mark(now, number);
-                self.reviews.add(number, (), now + limits::TAKE_OVER_MILLIS);
+                members.get_mut(responsible)?.progress.schedule_sync(now, number);
+                self.takeovers.add(number, (), now + limits::TAKE_OVER_MILLIS);
             }
             return None;
         }
         // Take clients from a live owner only after a full sync with it: either side may be stale.
         let is_synced = members.get_mut(owner.node).is_some_and(|member| member.has_all.is_some());
         if cluster.phase != Phase::Serving || (is_alive && !is_synced) {
-            self.reviews.add(number, (), now + limits::REPAIR_MILLIS);
+            self.takeovers.add(number, (), now + limits::REPAIR_MILLIS);
             return None;
         }
-        self.claim(now, location, (registry, members), next);
+        self.claim(now, location, registry, members, next);
         Some(LeaseAction::TakenOver(location))
     }
 
-    /// When a node of a cluster runs again at the latest. It must notice a pause, whatever happened to its streams meanwhile.
-    pub(crate) fn next_look(&self, members: &Members) -> Option<Tick> {
-        let has_others = members.phase == Phase::Serving && !members.all.is_empty();
-        let own = has_others.then_some(self.looked + limits::OVERSLEPT_MILLIS / 2);
-        members.next_heartbeat().into_iter().chain(own).min()
+    /// When the earliest lease ends. None if no publication has a lease.
+    pub(crate) fn next_lease_end(&self) -> Option<Tick> {
+        self.orphans.next_due()
     }
 
-    /// By how much this node is late for what it does at set times: then it did not run. A node that looks all the time, but
-    /// does not keep up, did run.
-    pub(crate) fn late_by(&self, now: Tick, members: &Members) -> Millis {
-        let due = self.next_look(members).into_iter().chain(self.orphans.next_due()).min();
-        due.map_or(0, |due| now.since(due.max(self.looked)))
-    }
-
-    /// This node did not run for `by` milliseconds. Leases get that time back.
-    pub(crate) fn overslept(&mut self, now: Tick, by: Millis) {
-        self.looked = now;
+    /// Moves the ends of all leases by `by` milliseconds. Time in which this node was paused, or in which no node
+    /// served, must not count against clients.
+    pub(crate) fn postpone_leases(&mut self, by: Millis) {
         self.orphans.postpone(by);
-        self.ended.values_mut().for_each(|since| *since = *since + by);
+        for since in self.ended.values_mut() {
+            *since = *since + by;
+        }
     }
 }

@@ -93,11 +93,9 @@ fn a_node_that_slept_gives_orphans_that_time_back() {
     let mut side = Side::linked();
     side.learn(&PublicationState { lease: Some(4_000), ..told("a", 5, life(9), 1) });
     side.poll();
-    (side.distro.looked, side.now) = (side.now, side.now + 60_000);
-    let late = side.distro.late_by(side.now, &side.members);
-    assert_eq!(late, 59_500, "a heartbeat was due so long ago");
-    side.members.overslept(side.now, late);
-    side.distro.overslept(side.now, late);
+    side.now = side.now + 60_000;
+    side.members.resume_after_pause(side.now, 59_500);
+    side.distro.postpone_leases(59_500);
     assert_eq!(
         side.expire_until(side.now + 9_000),
         [(3_500, LeaseAction::Gone(of("a"), Cause::LeaseOver(roster_model::NodeId(9))))]

@@ -16,7 +16,7 @@ pub struct RecordNo(pub u32);
 /// The state of the stream to a member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum StreamState {
-    /// No try to open it has ended yet.
+    /// The first attempt to open the stream has not ended yet.
     #[default]
     Untried,
     Open,
@@ -32,32 +32,35 @@ struct InFlightSync {
     /// When to send them again.
     due: Tick,
     records: Vec<RecordNo>,
-    /// Their instances, or KiB of them.
+    /// The size of the message for flow control: instances, or KiB if the instances are large.
     weight: usize,
 }
 
-/// A look at all records for one member. Those that it lacks become marks, some at a time.
+/// A pass over all records that finds those a member may lack, and schedules sync tasks for them in batches.
 #[derive(Clone, Copy, Debug)]
 pub struct Scan {
     /// Older versions are left out.
     pub since: HybridTime,
-    /// Where to go on.
+    /// The first record of the next batch.
     pub next: RecordNo,
 }
 
-/// What one member has and lacks. Marks are kept while it cannot be reached: at most one for each publication.
+/// What is still to be sent to one member. Sync tasks are kept while the member is unreachable. Memory stays bounded,
+/// because each publication has at most one task.
 #[derive(Debug, Default)]
 pub struct Progress {
     /// How long changes are merged after a message with states, in milliseconds.
     window: Millis,
-    /// The life of the member that knows what was sent. None before the first stream to it.
-    life: Option<Incarnation>,
+    /// The incarnation of the member that this progress is about. None before the first stream to it.
+    incarnation: Option<Incarnation>,
     pub(crate) link: StreamState,
-    /// Records that the member lacks the newest state of, due when that may be sent.
-    marks: DelayedTasks<RecordNo, ()>,
-    /// Records that are still to be looked at: those that a node owns, or for None all that no reachable member owns.
+    /// The delayed sync tasks: records whose newest state the member lacks, each due when it may be sent.
+    tasks: DelayedTasks<RecordNo, ()>,
+    /// The running scans, by the owner whose records they relay. The key None is the initial sync of a new incarnation,
+    /// which gets all records that no reachable member sends itself.
     pub scans: BTreeMap<Option<NodeId>, Scan>,
-    flights: BTreeMap<u64, InFlightSync>,
+    /// Unacknowledged messages, by their numbers.
+    in_flight: BTreeMap<u64, InFlightSync>,
     last_number: u64,
     last_sent: Option<Tick>,
     /// Timeouts since the last acknowledgement.
@@ -73,14 +76,15 @@ pub struct Progress {
     pub next_heartbeat: Tick,
     /// Whether the member knows that this node leaves.
     pub knows_leaving: bool,
-    /// When the member last found that it has all that this node owns.
+    /// When a digest of this node last matched the replicas at the member.
     pub verified: Option<Tick>,
-    /// The members that it does not reach while it loads, and whether it was told all that is known here of their clients.
-    pub lacks: Vec<MemberGossip>,
+    /// The third members that this member cannot reach, and whose publications it wants this node to relay.
+    pub relay_requests: Vec<MemberGossip>,
 }
 
 impl Progress {
-    /// Of a member that knows nothing. The numbers of messages to it begin above `number`.
+    /// The progress of a member that has received nothing. Message numbers begin above `number`, so that a late
+    /// acknowledgement from before cannot match a new message.
     pub(crate) fn new(window: Millis, number: u64) -> Self {
         Self { window, last_number: number, last_digest: number, ..Self::default() }
     }
@@ -97,119 +101,141 @@ impl Progress {
 
     /// The node that messages go to. None without a stream.
     pub(crate) fn receiver(&self) -> Option<NodeId> {
-        self.life.filter(|_| self.is_linked()).map(|life| life.node)
+        self.incarnation.filter(|_| self.is_linked()).map(|incarnation| incarnation.node)
     }
 
-    /// A stream to the member is open. A new life of it knows nothing yet.
-    pub(crate) fn linked(&mut self, now: Tick, life: Incarnation) {
-        if self.life != Some(life) {
-            *self = Self { life: Some(life), ..Self::new(self.window, self.highest_number()) };
+    /// Handles a newly opened stream: unacknowledged states are sent again, and a new incarnation gets an initial sync.
+    pub(crate) fn linked(&mut self, now: Tick, incarnation: Incarnation) {
+        if self.incarnation != Some(incarnation) {
+            *self = Self { incarnation: Some(incarnation), ..Self::new(self.window, self.highest_number()) };
             self.scan(None, HybridTime::default());
         }
         self.link = StreamState::Open;
-        self.mark_flights(now);
-        (self.failures, self.paused_until, self.next_digest, self.next_heartbeat) = (0, Tick::default(), now, now);
+        self.reschedule_in_flight(now);
+        self.failures = 0;
+        self.paused_until = Tick::default();
+        self.next_digest = now;
+        self.next_heartbeat = now;
     }
 
-    /// The stream to the member ended or could not be opened.
+    /// Handles a stream that ended or could not be opened. Unacknowledged states are scheduled again. `refused` means
+    /// that nobody listens at the address.
     pub(crate) fn unlinked(&mut self, now: Tick, refused: bool) {
         self.link = if refused { StreamState::Refused } else { StreamState::Failed };
-        self.mark_flights(now);
+        self.reschedule_in_flight(now);
     }
 
-    /// A publication changed. It is sent at once, or when the window is over if something was sent lately.
-    pub(crate) fn mark(&mut self, now: Tick, record: RecordNo) {
-        if self.life.is_some() {
+    /// Schedules a sync task for a record. It is due at once, or at the end of the window after the last message, so
+    /// that rapid changes merge. Does nothing before the first stream, because the initial sync covers all records.
+    pub(crate) fn schedule_sync(&mut self, now: Tick, record: RecordNo) {
+        if self.incarnation.is_some() {
             let due = self.last_sent.map_or(now, |sent| now.max(sent + self.window));
-            self.marks.add(record, (), due);
+            self.tasks.add(record, (), due);
         }
     }
 
-    /// A record need not be sent any more.
-    pub(crate) fn forget(&mut self, record: RecordNo) {
-        self.marks.remove(record);
+    /// Cancels the sync task of a record.
+    pub(crate) fn cancel_sync(&mut self, record: RecordNo) {
+        self.tasks.remove(record);
     }
 
-    /// Whether the member may lack the newest state of a record.
-    pub(crate) fn is_marked(&self, record: RecordNo) -> bool {
-        self.marks.get(record).is_some() || !self.scans.is_empty()
+    /// Whether a record may still have to be sent to the member: it has a sync task, or any scan is running. Messages
+    /// in flight do not count.
+    pub(crate) fn may_lack(&self, record: RecordNo) -> bool {
+        self.tasks.get(record).is_some() || !self.scans.is_empty()
     }
 
-    /// How many publications the member lacks the newest state of.
+    /// How many records wait to be sent or acknowledged.
     pub(crate) fn behind(&self) -> usize {
-        self.marks.len() + self.flights.values().map(|flight| flight.records.len()).sum::<usize>()
+        self.tasks.len() + self.in_flight.values().map(|flight| flight.records.len()).sum::<usize>()
     }
 
-    /// Begins a look at all records that `owner` owns and changed `since` then. None is for all records that no reachable
-    /// member owns.
+    /// Starts or restarts a scan for the records of `owner` that changed at `since` or later. A restart keeps the
+    /// earlier `since`. An `owner` of `None` starts the initial sync. Does nothing before the first stream to the
+    /// member.
     pub(crate) fn scan(&mut self, owner: Option<NodeId>, since: HybridTime) {
-        if self.life.is_some() {
+        if self.incarnation.is_some() {
             let since = self.scans.get(&owner).map_or(since, |scan| scan.since.min(since));
             self.scans.insert(owner, Scan { since, next: RecordNo::default() });
         }
     }
 
-    /// Takes the next scan, unless its marks would not fit into one message.
+    /// Removes and returns a running scan with its key. The caller puts it back unless it finishes. `None` if there is
+    /// none, or while a whole message of sync tasks is waiting, so that scans go no faster than the stream.
     pub(crate) fn next_scan(&mut self) -> Option<(Option<NodeId>, Scan)> {
-        if self.marks.len() < limits::SYNC_STATES { self.scans.pop_first() } else { None }
+        if self.tasks.len() < limits::SYNC_STATES { self.scans.pop_first() } else { None }
     }
 
-    /// A scan found a record that the member lacks.
-    pub(crate) fn mark_at_once(&mut self, now: Tick, record: RecordNo) {
-        self.marks.add(record, (), now);
+    /// Schedules a sync task that does not wait for the window. Scans use this, because they have nothing to merge.
+    pub(crate) fn schedule_at_once(&mut self, now: Tick, record: RecordNo) {
+        self.tasks.add(record, (), now);
     }
 
-    /// The member lacks these others while it loads. It is sent all that is known of the clients of each that is new.
-    pub(crate) fn set_lacks(&mut self, now: Tick, lacks: Vec<MemberGossip>) {
-        let before = std::mem::replace(&mut self.lacks, lacks);
-        for index in 0..self.lacks.len() {
-            let lack = &mut self.lacks[index];
-            if let Some(known) = before.iter().find(|known| (&known.address, known.life) == (&lack.address, lack.life))
+    /// Stores which third members this member cannot reach. For each that is new, starts a scan that relays its
+    /// publications.
+    pub(crate) fn set_relay_requests(&mut self, now: Tick, relay_requests: Vec<MemberGossip>) {
+        let before = std::mem::replace(&mut self.relay_requests, relay_requests);
+        for index in 0..self.relay_requests.len() {
+            let request = &mut self.relay_requests[index];
+            if let Some(known) = before
+                .iter()
+                .find(|known| (&known.address, known.incarnation) == (&request.address, request.incarnation))
             {
-                lack.told = known.told;
+                request.is_relayed = known.is_relayed;
                 continue;
             }
-            if let Some(life) = lack.life {
-                self.scan(Some(life.node), HybridTime::default());
+            if let Some(incarnation) = request.incarnation {
+                self.scan(Some(incarnation.node), HybridTime::default());
             }
-            // The member waits for both: states leave before a digest, and the heartbeat says that they left.
-            (self.next_digest, self.next_heartbeat) = (now, self.next_heartbeat.min(now));
-        }
-    }
-
-    /// Whether the member lacks a node.
-    pub(crate) fn lacks_node(&self, node: NodeId) -> bool {
-        self.lacks.iter().any(|lack| lack.life.is_some_and(|life| life.node == node))
-    }
-
-    /// All that the member lacks is on its way, which the next heartbeat may say.
-    pub(crate) fn all_sent(&mut self, now: Tick) {
-        for lack in self.lacks.iter_mut().filter(|lack| !lack.told) {
-            lack.told = true;
+            // A loading member waits for the heartbeat that confirms the relay. That heartbeat follows the digest,
+            // which follows the states.
+            self.next_digest = now;
             self.next_heartbeat = self.next_heartbeat.min(now);
         }
     }
 
-    /// What is not acknowledged may not have arrived, nor what was said after it.
-    fn mark_flights(&mut self, now: Tick) {
-        self.lacks.iter_mut().for_each(|lack| lack.told = false);
-        for flight in std::mem::take(&mut self.flights).into_values() {
-            flight.records.into_iter().for_each(|record| self.mark(now, record));
+    /// Whether the member has asked this node to relay the publications of `node`.
+    pub(crate) fn requests_relay_of(&self, node: NodeId) -> bool {
+        self.relay_requests
+            .iter()
+            .any(|request| request.incarnation.is_some_and(|incarnation| incarnation.node == node))
+    }
+
+    /// Records that all publications to be relayed have been sent, and brings forward the heartbeat that confirms this.
+    pub(crate) fn complete_relays(&mut self, now: Tick) {
+        for request in self.relay_requests.iter_mut().filter(|request| !request.is_relayed) {
+            request.is_relayed = true;
+            self.next_heartbeat = self.next_heartbeat.min(now);
         }
     }
 
-    /// The member acknowledged the message with this number.
+    /// Schedules all unacknowledged states again, because they may be lost. Relays then count as incomplete again.
+    fn reschedule_in_flight(&mut self, now: Tick) {
+        for request in &mut self.relay_requests {
+            request.is_relayed = false;
+        }
+        for flight in std::mem::take(&mut self.in_flight).into_values() {
+            for record in flight.records {
+                self.schedule_sync(now, record);
+            }
+        }
+    }
+
+    /// Handles the acknowledgement of a message: frees its room, ends the backoff, and extends the timeouts of later
+    /// messages.
     pub(crate) fn acknowledged(&mut self, now: Tick, number: u64) {
-        if self.flights.remove(&number).is_some() {
+        if self.in_flight.remove(&number).is_some() {
             // The stream makes progress, and the later messages have waited behind this one.
-            for (_, later) in self.flights.range_mut(number..) {
+            for (_, later) in self.in_flight.range_mut(number..) {
                 later.due = later.due.max(now + limits::SYNC_ACK_MILLIS);
             }
-            (self.failures, self.paused_until) = (0, Tick::default());
+            self.failures = 0;
+            self.paused_until = Tick::default();
         }
     }
 
-    /// The member compared a digest with its copies. What is in the buckets that differ is sent next.
+    /// Handles the member's answer to digest `number`. If no buckets `differ`, the member counts as verified. Otherwise
+    /// their contents are sent next, and the next digest comes sooner. Answers to older digests are ignored.
     pub(crate) fn compared(&mut self, now: Tick, number: u64, differ: &[u8]) {
         if number != self.last_digest {
             return;
@@ -224,85 +250,92 @@ impl Progress {
 
     /// When the oldest message must be acknowledged. The others cannot arrive before it.
     fn ack_due(&self) -> Option<Tick> {
-        self.flights.values().next().map(|flight| flight.due)
+        self.in_flight.values().next().map(|flight| flight.due)
     }
 
-    /// If a message was not acknowledged in time, marks all again, pauses, and returns true.
+    /// If the oldest message was not acknowledged in time, schedules all unacknowledged states again, backs off
+    /// exponentially, and returns true.
     pub(crate) fn time_out(&mut self, now: Tick) -> bool {
         if self.ack_due().is_none_or(|due| due > now) {
             return false;
         }
-        self.mark_flights(now);
+        self.reschedule_in_flight(now);
         let pause = limits::SYNC_RETRY_MILLIS << self.failures.min(8);
         self.paused_until = now + pause.min(limits::SYNC_RETRY_MAX_MILLIS);
         self.failures += 1;
         true
     }
 
+    /// The total size of all unacknowledged messages, in instances (or KiB for large ones), for flow control.
     fn weight_in_flight(&self) -> usize {
-        self.flights.values().map(|flight| flight.weight).sum()
+        self.in_flight.values().map(|flight| flight.weight).sum()
     }
 
-    /// Whether another message may be in flight.
+    /// Whether the unacknowledged messages are below the limits of number and size, so that another may be sent.
     fn has_room(&self) -> bool {
-        self.flights.len() < limits::SYNCS_IN_FLIGHT && self.weight_in_flight() < limits::SYNC_WEIGHT_IN_FLIGHT
+        self.in_flight.len() < limits::SYNCS_IN_FLIGHT && self.weight_in_flight() < limits::SYNC_WEIGHT_IN_FLIGHT
     }
 
-    /// Whether states may be sent now.
+    /// Whether states may be sent now: the stream is open, no backoff is running, and flow control has room.
     pub(crate) fn is_open(&self, now: Tick) -> bool {
         self.is_linked() && self.paused_until <= now && self.has_room()
     }
 
-    /// Whether everything that the member lacks was sent.
+    /// Whether no sync task or scan is left. Sent messages may still be unacknowledged.
     pub(crate) fn is_caught_up(&self) -> bool {
-        self.marks.is_empty() && self.scans.is_empty()
+        self.tasks.is_empty() && self.scans.is_empty()
     }
 
-    /// Whether the member has everything, and knows that this node leaves.
-    pub(crate) fn lets_go(&self) -> bool {
-        self.knows_leaving && self.is_caught_up() && self.flights.is_empty()
+    /// Whether the member has acknowledged all states and the notice that this node leaves. Then this node may stop.
+    pub(crate) fn has_acknowledged_leave(&self) -> bool {
+        self.knows_leaving && self.is_caught_up() && self.in_flight.is_empty()
     }
 
-    /// Takes the next record to send. What still waits for its window goes along when a digest is due, which must follow it.
+    /// Takes the next record whose sync task is due. When a digest is due, all tasks are taken early: the digest
+    /// already includes their changes, so it must follow them.
     pub(crate) fn next(&mut self, now: Tick) -> Option<RecordNo> {
         let until = if self.next_digest <= now { Tick(u64::MAX) } else { now };
-        self.marks.pop_due(until).map(|(record, ())| record)
+        self.tasks.pop_due(until).map(|(record, ())| record)
     }
 
-    /// These records are sent in one message. `weight` counts their instances, or KiB of them. Returns the number of the message.
+    /// Records a message with these records as in flight, and returns its number. A greater `weight` gives it a longer
+    /// timeout.
     pub(crate) fn send(&mut self, now: Tick, records: Vec<RecordNo>, weight: usize) -> u64 {
         // The time for the bytes doubles with each timeout, so a message of any size gets over a link of any speed.
         let seconds = ((weight / limits::SYNC_WEIGHT_PER_SECOND) as u64) << self.failures.min(8);
         let due = now + limits::SYNC_ACK_MILLIS + seconds * 1_000;
         self.last_number += 1;
         self.last_sent = Some(now);
-        self.flights.insert(self.last_number, InFlightSync { due, records, weight });
+        self.in_flight.insert(self.last_number, InFlightSync { due, records, weight });
         self.last_number
     }
 
-    /// When there is something to do.
+    /// The earliest time for a timeout, a heartbeat, a sync task or a digest of this member.
     pub(crate) fn next_due(&self) -> Option<Tick> {
         let timeout = self.ack_due();
         let heartbeat = self.is_linked().then_some(self.next_heartbeat);
         let sending = (self.is_linked() && self.has_room()).then(|| {
             let waits = !self.scans.is_empty() || !self.differ.is_empty();
             let due = if waits { Tick::default() } else { self.next_digest };
-            self.marks.next_due().map_or(due, |marks| marks.min(due)).max(self.paused_until)
+            self.tasks.next_due().map_or(due, |tasks| tasks.min(due)).max(self.paused_until)
         });
         [timeout, heartbeat, sending].into_iter().flatten().min()
     }
 
-    /// This node did not run for `by` milliseconds. Its messages get that time back.
-    pub(crate) fn overslept(&mut self, now: Tick, by: Millis) {
-        self.flights.values_mut().for_each(|flight| flight.due = flight.due + by);
-        // Not as late as it was, or a second look before the next heartbeat would give back the same time again.
+    /// Extends the timeouts of the messages in flight by the length of a pause of this node, `by` milliseconds, and
+    /// makes a heartbeat due at once.
+    pub(crate) fn resume_after_pause(&mut self, now: Tick, by: Millis) {
+        for flight in self.in_flight.values_mut() {
+            flight.due = flight.due + by;
+        }
+        // An overdue heartbeat would look like another pause.
         self.next_heartbeat = now;
     }
 
-    /// Panics when the marks contradict themselves.
+    /// Panics if the task queue is inconsistent, or if messages are in flight beyond the limit or without a stream.
     pub(crate) fn assert_invariants(&self) {
-        self.marks.assert_invariants();
-        assert!(self.flights.len() <= limits::SYNCS_IN_FLIGHT, "no more in flight than allowed");
-        assert!(self.is_linked() || self.flights.is_empty(), "nothing is in flight without a stream");
+        self.tasks.assert_invariants();
+        assert!(self.in_flight.len() <= limits::SYNCS_IN_FLIGHT, "no more in flight than allowed");
+        assert!(self.is_linked() || self.in_flight.is_empty(), "nothing is in flight without a stream");
     }
 }

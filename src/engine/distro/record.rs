@@ -25,12 +25,12 @@ pub(super) struct PublicationRecord {
     pub(super) id: PublicationId,
     /// None when the publication is gone. The record stays for a while, so that no older state brings it back.
     pub(super) location: Option<Location>,
-    /// The version without its node, which is that of the owner.
+    /// `written` and `heard` are the version. Its third part, the node, is that of the owner.
     written: SteadyTime,
     heard: HybridTime,
     /// Shared by all records of this owner.
     owner: Arc<Incarnation>,
-    /// The hash of its state. Zero from a change until the state is made.
+    /// The hash of the state. It is computed only when the state is sent, and is zero from a change until then.
     hash: u64,
 }
 
@@ -43,13 +43,13 @@ impl PublicationRecord {
         Version { time: self.written, heard: self.heard, node: self.owner.node }
     }
 
-    /// The hash of its state. None from a change until the state is made.
+    /// The hash of the state. None if the publication has changed and has not been sent since.
     pub(super) fn hash(&self) -> Option<u64> {
         (self.hash != 0).then_some(self.hash)
     }
 }
 
-/// What one life of a node owns.
+/// The totals of the publications that one incarnation owns.
 #[derive(Debug, PartialEq)]
 pub(super) struct OwnedRecords {
     /// The sums of the hashes that are known.
@@ -59,9 +59,10 @@ pub(super) struct OwnedRecords {
     pub(super) count: usize,
 }
 
-/// What each life of a node owns, of all publications that are not gone.
+/// The totals of each incarnation that owns a publication. Tombstones do not count.
 type Owners = BTreeMap<Arc<Incarnation>, OwnedRecords>;
 
+/// Counts a record for its owner, unless it is a tombstone. `set_hash` adds it to the digest.
 fn add(owners: &mut Owners, record: &PublicationRecord) {
     if record.location.is_some() {
         let new = || OwnedRecords { table: (!record.owner.is_detached()).then(DigestTable::default), count: 0 };
@@ -69,14 +70,14 @@ fn add(owners: &mut Owners, record: &PublicationRecord) {
     }
 }
 
-/// Takes out a record whose hash is taken out already.
+/// Undoes `add`, and forgets an owner that has nothing left. The hash must already be out of the digest.
 fn subtract(owners: &mut Owners, record: &PublicationRecord) {
     if record.location.is_none() {
         return;
     }
-    let holdings = owners.get_mut(&record.owner).expect("an owner has holdings");
-    holdings.count -= 1;
-    if holdings.count == 0 {
+    let totals = owners.get_mut(&record.owner).expect("an owner has totals");
+    totals.count -= 1;
+    if totals.count == 0 {
         owners.remove(&record.owner);
     }
 }
@@ -87,83 +88,93 @@ fn set_hash(owners: &mut Owners, record: &mut PublicationRecord, hash: Option<u6
     record.hash = hash.unwrap_or_default();
     if record.location.is_some()
         && before != hash
-        && let Some(table) = &mut owners.get_mut(&record.owner).expect("an owner has holdings").table
+        && let Some(table) = &mut owners.get_mut(&record.owner).expect("an owner has totals").table
     {
         let bucket = bucket(&record.id);
-        before.into_iter().for_each(|before| table.subtract(bucket, before));
-        hash.into_iter().for_each(|hash| table.add(bucket, hash));
+        if let Some(before) = before {
+            table.subtract(bucket, before);
+        }
+        if let Some(hash) = hash {
+            table.add(bucket, hash);
+        }
     }
 }
 
-/// All records, and the ways to find them.
+/// All records, indexed by id and by location, with the digest of each owner.
 #[derive(Debug, Default)]
 pub(super) struct RecordTable {
     all: Slots<PublicationRecord>,
     /// By the hash of the id. Each part is one bucket of the digest.
     by_id: HashIndex,
-    /// Those that are not gone, by the hash of the location.
+    /// All records but tombstones, by the hash of the location.
     by_location: HashIndex,
     owners: Owners,
     /// Records with a location.
     living: usize,
     /// Above all numbers that were ever used.
     end: RecordNo,
-    /// Those that are to be written to disk.
+    /// The records to write to the journal.
     pub(super) dirty: DirtyRecords,
 }
 
 impl RecordTable {
+    /// The number of records, including tombstones.
     pub(super) fn len(&self) -> usize {
         self.all.count()
     }
 
-    /// Publications that are not gone.
+    /// The number of publications, without tombstones.
     pub(super) fn living(&self) -> usize {
         self.living
     }
 
+    /// The record of a publication or of its tombstone.
     pub(super) fn find(&self, id: &PublicationId) -> Option<RecordNo> {
         self.by_id.find(hash_id(id), |number| self.get(number).id == *id)
     }
 
+    /// The record of the publication at a location of the registry.
     pub(super) fn at(&self, location: Location) -> Option<RecordNo> {
         self.by_location.find(hash_location(location), |number| self.get(number).location == Some(location))
     }
 
+    /// The record with this number, which may be a tombstone. `None` if the number is not in use.
     pub(super) fn try_get(&self, number: RecordNo) -> Option<&PublicationRecord> {
         self.all.get(number.0 as usize)
     }
 
+    /// The record with this number, which may be a tombstone. Panics if the number is not in use.
     pub(super) fn get(&self, number: RecordNo) -> &PublicationRecord {
         &self.all[number.0 as usize]
     }
 
-    /// Some records from `from` on, and where to go on. None at the end.
-    pub(super) fn stretch(&self, from: RecordNo) -> (Vec<RecordNo>, Option<RecordNo>) {
+    /// One batch of a scan: the records from the number `from` on, and the start of the next batch. That is None at the
+    /// end.
+    pub(super) fn batch_from(&self, from: RecordNo) -> (Vec<RecordNo>, Option<RecordNo>) {
         let until = self.end.min(RecordNo(from.0.saturating_add(limits::REVIEWS_PER_POLL)));
         let found = (from.0..until.0).map(RecordNo).filter(|number| self.try_get(*number).is_some()).collect();
         (found, Some(until).filter(|until| *until < self.end))
     }
 
-    /// All of them.
+    /// All records with their numbers, including tombstones.
     pub(super) fn all(&self) -> impl Iterator<Item = (RecordNo, &PublicationRecord)> {
         self.all.iter().map(|(slot, record)| (RecordNo(slot as u32), record))
     }
 
-    /// Above all numbers that were ever used.
+    /// One more than the highest record number that was ever used. Scans stop there.
     pub(super) fn end(&self) -> RecordNo {
         self.end
     }
 
-    /// What a life of a node owns. None when it owns nothing.
-    pub(super) fn holdings(&self, owner: Incarnation) -> Option<&OwnedRecords> {
+    /// The count and the digest of the publications that an incarnation owns. `None` if it owns nothing.
+    pub(super) fn totals(&self, owner: Incarnation) -> Option<&OwnedRecords> {
         self.owners.get(&owner)
     }
 
-    /// The sums of all that a life of a node owns.
+    /// The digest of all publications that an incarnation owns. All zeros if it owns nothing or is detached.
     pub(super) fn buckets(&self, owner: Incarnation) -> &[Bucket] {
         const NOTHING: &[Bucket] = &[Bucket { count: 0, sum: 0 }; DIGEST_BUCKETS];
-        self.holdings(owner).and_then(|holdings| holdings.table.as_ref()).map_or(NOTHING, DigestTable::buckets)
+        self.totals(owner).and_then(|totals| totals.table.as_ref()).map_or(NOTHING, DigestTable::buckets)
     }
 
     /// How many records of all owners are in one bucket. `in_bucket` looks at each of them.
@@ -171,7 +182,7 @@ impl RecordTable {
         self.by_id.part_len(bucket)
     }
 
-    /// The records in one bucket of a life of a node, in a fixed order.
+    /// The publications of one owner in one bucket of the digest. They are sorted, so that simulations are repeatable.
     pub(super) fn in_bucket(&self, owner: Incarnation, bucket: u8) -> Vec<RecordNo> {
         let is_in = |number: &RecordNo| {
             let record = self.get(*number);
@@ -182,7 +193,8 @@ impl RecordTable {
         found
     }
 
-    /// Records a new state of a publication, whose version its owner made. `hash`: none if the state is yet to be made.
+    /// Creates or updates the record of a publication, and keeps the indexes, the digests and the journal in step. A
+    /// `location` of None makes a tombstone. A `hash` of None is computed when the state is sent.
     pub(super) fn put(
         &mut self,
         id: &PublicationId,
@@ -204,7 +216,9 @@ impl RecordTable {
             self.living = self.living + usize::from(location.is_some()) - usize::from(before.is_some());
             add(&mut self.owners, record);
             if before != location {
-                before.into_iter().for_each(|before| self.by_location.remove(hash_location(before), number));
+                if let Some(before) = before {
+                    self.by_location.remove(hash_location(before), number);
+                }
                 if location.is_some() {
                     let location = |number: RecordNo| self.all[number.0 as usize].location.expect("it is not gone");
                     self.by_location.insert(number, |number| hash_location(location(number)));
@@ -212,13 +226,14 @@ impl RecordTable {
             }
         }
         let record = &mut self.all[number.0 as usize];
-        (record.written, record.heard) = (version.time, version.heard);
+        record.written = version.time;
+        record.heard = version.heard;
         set_hash(&mut self.owners, record, hash);
         self.dirty.mark(number);
         number
     }
 
-    /// Makes a record of something that is gone, to be corrected.
+    /// Adds a placeholder without a location or a version, which `put` then fills.
     fn insert(&mut self, id: &PublicationId, owner: &Arc<Incarnation>) -> RecordNo {
         let (written, heard) = Default::default();
         let record =
@@ -229,23 +244,26 @@ impl RecordTable {
         number
     }
 
-    /// Records the hash of a state.
+    /// Stores the hash of a record's state, and updates the digest of its owner.
     pub(super) fn set_hash(&mut self, number: RecordNo, hash: u64) {
         set_hash(&mut self.owners, &mut self.all[number.0 as usize], Some(hash));
     }
 
-    /// Forgets a publication.
+    /// Deletes a record from the table, the indexes and the digest, and flags it for the journal. Leaves no tombstone.
+    /// Panics if the number is not in use.
     pub(super) fn remove(&mut self, number: RecordNo) {
         let mut record = self.all.remove(number.0 as usize);
         set_hash(&mut self.owners, &mut record, None);
         subtract(&mut self.owners, &record);
         self.living -= usize::from(record.location.is_some());
-        record.location.into_iter().for_each(|location| self.by_location.remove(hash_location(location), number));
+        if let Some(location) = record.location {
+            self.by_location.remove(hash_location(location), number);
+        }
         self.by_id.remove(hash_id(&record.id), number);
         self.dirty.mark(number);
     }
 
-    /// Panics when records and the ways to them disagree.
+    /// Panics if the indexes or the totals disagree with the records.
     pub(super) fn assert_invariants(&self) {
         let mut owners = Owners::new();
         for (number, record) in self.all() {
@@ -260,7 +278,9 @@ impl RecordTable {
                 .get_mut(&record.owner)
                 .and_then(|held| held.table.as_mut())
                 .zip(record.location.and(record.hash()));
-            held.into_iter().for_each(|(table, hash)| table.add(bucket(&record.id), hash));
+            if let Some((table, hash)) = held {
+                table.add(bucket(&record.id), hash);
+            }
         }
         assert_eq!(self.owners, owners, "what each owner has is counted");
         let found = (self.by_id.len(), self.by_location.len());

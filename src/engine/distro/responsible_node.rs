@@ -8,11 +8,13 @@
 use roster_model::{ClientId, NodeId};
 use xxhash_rust::xxh3::Xxh3;
 
-/// The node among `nodes` that is responsible for a client; none when there is none.
+/// The node among `nodes` that should own the publications of a client, by rendezvous hashing. `None` if `nodes` is
+/// empty.
 pub(crate) fn responsible(client: &ClientId, nodes: impl IntoIterator<Item = NodeId>) -> Option<NodeId> {
     nodes.into_iter().max_by_key(|node| (weight(client, *node), *node))
 }
 
+/// The rendezvous hash of a client and a node. The node with the greatest weight is responsible for the client.
 pub(crate) fn weight(client: &ClientId, node: NodeId) -> u64 {
     let mut hash = Xxh3::new();
     hash.update(&node.0.to_be_bytes());

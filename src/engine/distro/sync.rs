@@ -12,48 +12,52 @@ use crate::{
 };
 
 impl Distro {
-    /// Appends what is to be sent at `now`, each message with its receiver: to each member one with states at most. Digests
-    /// wait unless they `may` leave. `time` gives a time later than all versions so far.
+    /// Appends the messages that are due to `out`, each with its receiver. A member gets at most one batch of states,
+    /// one of bucket contents, and one digest.
+    ///
+    /// Digests are skipped unless `may_send_digest` is true. `time` must return a time later than all versions so far.
     pub(crate) fn poll(
         &mut self,
         now: Tick,
-        (registry, members): (&Registry, &mut Members),
-        may: bool,
+        registry: &Registry,
+        members: &mut Members,
+        may_send_digest: bool,
         mut time: impl FnMut() -> HybridTime,
         out: &mut Vec<(NodeId, Message)>,
     ) {
-        let has_new_life = members.all.iter().any(|member| member.progress.scans.contains_key(&None));
-        let reachable = if has_new_life { members.reachable() } else { Vec::new() };
+        let has_initial_sync = members.all.iter().any(|member| member.progress.scans.contains_key(&None));
+        let reachable = if has_initial_sync { members.direct_senders() } else { Vec::new() };
         // States made for one member are sent to the others as well.
-        let mut made = BTreeMap::new();
+        let mut built = BTreeMap::new();
         for progress in members.all.iter_mut().map(|member| &mut member.progress) {
             self.counts.timeouts += u64::from(progress.time_out(now));
             let Some(to) = progress.receiver().filter(|_| progress.is_open(now)) else { continue };
-            self.scan_some(now, progress, &reachable);
-            let states = self.next_states(now, progress, registry, &mut made);
+            self.scan_batch(now, progress, &reachable);
+            let states = self.next_states(now, progress, registry, &mut built);
             let contents = (!progress.differ.is_empty()).then(|| self.next_contents(progress, time()));
-            let digest = self.next_digest(now, progress, may);
+            let digest = self.next_digest(now, progress, may_send_digest);
             out.extend([states, contents, digest].into_iter().flatten().map(|message| (to, message)));
         }
     }
 
-    /// Goes on with a scan of all records, and marks those that the member lacks.
-    fn scan_some(&self, now: Tick, progress: &mut Progress, reachable: &[Incarnation]) {
+    /// Continues one scan by a batch of records, and schedules sync tasks for those that the member may lack. The
+    /// initial sync leaves out the publications of `reachable` owners, which send them themselves.
+    fn scan_batch(&self, now: Tick, progress: &mut Progress, reachable: &[Incarnation]) {
         let Some((owner, mut scan)) = progress.next_scan() else { return };
-        let (some, next) = self.records.stretch(scan.next);
-        for number in some {
+        let (batch, next) = self.records.batch_from(scan.next);
+        for number in batch {
             let record = self.records.get(number);
             let is_lacked = match owner {
                 Some(owner) => record.owner().node == owner && record.version().heard >= scan.since,
                 None if record.location.is_some() => !reachable.contains(&record.owner()),
-                // The member may have kept the publication in its earlier life, but not for longer than this.
+                // A recent tombstone is needed, because the member's journal may still hold the publication.
                 None => self
                     .tombstones
                     .due(number)
                     .is_some_and(|due| due + self.journal_horizon() > now + limits::TOMBSTONE_MILLIS),
             };
             if is_lacked {
-                progress.mark_at_once(now, number);
+                progress.schedule_at_once(now, number);
             }
         }
         if let Some(next) = next {
@@ -62,14 +66,18 @@ impl Distro {
         }
     }
 
+    /// Builds one message from the due sync tasks of a member. None if none is due. `built` caches the states, so that
+    /// each is built once for all members.
     fn next_states(
         &mut self,
         now: Tick,
         progress: &mut Progress,
         registry: &Registry,
-        made: &mut BTreeMap<RecordNo, Arc<PublicationState>>,
+        built: &mut BTreeMap<RecordNo, Arc<PublicationState>>,
     ) -> Option<Message> {
-        let (mut records, mut states, mut instances) = (Vec::new(), Vec::new(), 0);
+        let mut records = Vec::new();
+        let mut states = Vec::new();
+        let mut instances = 0;
         // A removal needs room for its successor.
         while states.len() + 1 < limits::SYNC_STATES && instances < limits::SYNC_INSTANCES {
             let Some(number) = progress.next(now) else { break };
@@ -78,7 +86,7 @@ impl Distro {
                 continue;
             }
             for number in self.successor(number).into_iter().chain([number]) {
-                let state = made.entry(number).or_insert_with(|| self.build_state(now, number, registry)).clone();
+                let state = built.entry(number).or_insert_with(|| self.build_state(now, number, registry)).clone();
                 instances += state.publication.as_ref().map_or(0, |publication| publication.content.weight());
                 states.push(state);
             }
@@ -88,33 +96,40 @@ impl Distro {
         (!states.is_empty()).then(|| Message::Sync { number: progress.send(now, records, instances), states })
     }
 
-    fn next_digest(&mut self, now: Tick, progress: &mut Progress, may: bool) -> Option<Message> {
+    /// The digest of this node's publications, if one is due and all states before it have been sent. Also schedules
+    /// the next digest, and marks requested relays as complete. If `may_send_digest` is false, a due digest is only
+    /// rescheduled.
+    fn next_digest(&mut self, now: Tick, progress: &mut Progress, may_send_digest: bool) -> Option<Message> {
         if !progress.is_open(now) || progress.next_digest > now || !progress.is_caught_up() {
             return None;
         }
         progress.next_digest = now + limits::VERIFY_MILLIS;
-        may.then(|| {
-            progress.all_sent(now);
+        may_send_digest.then(|| {
+            progress.complete_relays(now);
             progress.last_digest += 1;
             Message::Digest(Digest { number: progress.last_digest, buckets: self.records.buckets(self.this).into() })
         })
     }
 
-    /// A member holds an older state than this node.
+    /// Schedules the local state of a publication for a member that has just sent an older one, and counts that one as
+    /// stale.
     pub(crate) fn correct(&mut self, now: Tick, member: &mut Member, id: &PublicationId) {
         self.counts.stale += 1;
         self.send_state(now, member, id);
     }
 
-    /// Sends a member the state of a publication, whoever owns it.
+    /// Schedules a publication or its tombstone to be sent to a member, whoever owns it. Does nothing for an unknown
+    /// id.
     pub(crate) fn send_state(&self, now: Tick, member: &mut Member, id: &PublicationId) {
         if let Some(number) = self.records.find(id) {
-            member.progress.mark(now, number);
+            member.progress.schedule_sync(now, number);
         }
     }
 
-    /// A member asks for these publications. Each comes with the version that it has.
-    pub(crate) fn wanted(
+    /// Answers a repair request: schedules the `wanted` publications for the member `from`. Each comes with the
+    /// member's version, or `None` if the member lacks it. If only the member still has a publication, a new tombstone
+    /// is sent to all members.
+    pub(crate) fn send_requested(
         &mut self,
         now: Tick,
         members: &mut Members,
@@ -123,20 +138,18 @@ impl Distro {
     ) {
         for (id, theirs) in wanted {
             if let Some(number) = self.records.find(&id) {
-                members.get_mut(from).into_iter().for_each(|member| member.progress.mark(now, number));
+                if let Some(member) = members.get_mut(from) {
+                    member.progress.schedule_sync(now, number);
+                }
             } else if let Some(theirs) = theirs {
-                // It has been gone here for long. The version is just above theirs, so whoever knows better wins.
-                self.add_tombstone(
-                    now,
-                    &id,
-                    (theirs.silent(self.this.node), self.this, Cause::Unknown.into()),
-                    members,
-                );
+                // The tombstone was forgotten. The new version is just above the member's, so any real later write
+                // still wins.
+                self.add_tombstone(now, &id, theirs.silent(self.this.node), self.this, Cause::Unknown.into(), members);
             }
         }
     }
 
-    /// Makes a state, and records its hash.
+    /// Builds the state of a record for sending, and enters its hash into the digest if that is still to do.
     pub(super) fn build_state(&mut self, now: Tick, number: RecordNo, registry: &Registry) -> Arc<PublicationState> {
         let state = self.read(now, number, registry);
         if self.records.get(number).hash().is_none() {
@@ -145,6 +158,7 @@ impl Distro {
         Arc::new(state)
     }
 
+    /// Assembles the state of a record from its metadata here and its instances in the registry. Changes nothing.
     pub(super) fn read(&self, now: Tick, number: RecordNo, registry: &Registry) -> PublicationState {
         let record = self.records.get(number);
         PublicationState {

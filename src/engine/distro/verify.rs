@@ -11,10 +11,12 @@ use crate::{
 };
 
 impl Distro {
-    /// Compares a member's digest of all that it owns with the copies here.
+    /// Compares a member's digest of its own publications with the replicas here. Returns the answer, which names the
+    /// buckets that differ. If none does, the member counts as in sync.
     pub(crate) fn compare(&mut self, now: Tick, member: &mut Member, owner: Incarnation, digest: &Digest) -> Message {
         let pairs = self.records.buckets(owner).iter().zip(&*digest.buckets).enumerate();
-        let differ: Vec<u8> = pairs.filter(|(_, (held, told))| held != told).map(|(bucket, _)| bucket as u8).collect();
+        let differ: Vec<u8> =
+            pairs.filter(|(_, (local, received))| local != received).map(|(bucket, _)| bucket as u8).collect();
         if differ.is_empty() {
             member.verify(now);
         } else {
@@ -23,24 +25,27 @@ impl Distro {
         Message::Compared { number: digest.number, differ }
     }
 
-    /// What is in the next buckets that differ at a member: one at least. `at`: a time later than all versions so far.
+    /// Lists id, version and hash of this node's publications in the next batch of buckets that differ at a member.
+    /// `at` must be later than all versions so far, so that the member can tell a removed publication from a newer one.
     pub(super) fn next_contents(&self, progress: &mut Progress, at: HybridTime) -> Message {
-        let (mut buckets, mut looked_at) = (Vec::new(), 0);
-        while looked_at < limits::CONTENTS {
+        let mut buckets = Vec::new();
+        let mut scanned = 0;
+        while scanned < limits::CONTENTS {
             let Some(bucket) = progress.differ.pop_first() else { break };
             let entry = |number: RecordNo| {
                 let record = self.records.get(number);
                 (record.id.clone(), record.version(), record.hash().unwrap_or_default())
             };
             let states: Vec<_> = self.records.in_bucket(self.this, bucket).into_iter().map(entry).collect();
-            looked_at += 1 + self.records.bucket_len(bucket);
+            scanned += 1 + self.records.bucket_len(bucket);
             buckets.push(BucketContents { bucket, states });
         }
         Message::Contents { at, buckets }
     }
 
-    /// Compares the contents of an owner's buckets, as they were at its time `at`, with the copies here. Returns what to ask
-    /// the owner for, each with the version here. What it has in an older version is sent to it.
+    /// Compares the contents of an owner's buckets, as of its time `at`, with the replicas here. Returns the
+    /// publications to request, each with the local version. Where the local version is newer, it is sent to the owner
+    /// instead.
     pub(crate) fn differences(
         &mut self,
         now: Tick,
@@ -49,10 +54,11 @@ impl Distro {
         at: HybridTime,
         buckets: &[BucketContents],
     ) -> Vec<(PublicationId, Option<Version>)> {
-        let (mut wanted, mut looked_at) = (Vec::new(), 0);
+        let mut wanted = Vec::new();
+        let mut scanned = 0;
         for BucketContents { bucket, states } in buckets {
             // The rest differs in the next digest too.
-            if looked_at > limits::CONTENTS {
+            if scanned > limits::CONTENTS {
                 break;
             }
             for (id, version, hash) in states {
@@ -62,17 +68,18 @@ impl Distro {
                 };
                 let record = self.records.get(number);
                 if record.version() > *version {
-                    member.progress.mark(now, number);
+                    member.progress.schedule_sync(now, number);
                 } else if (record.version(), record.hash(), record.owner()) != (*version, Some(*hash), owner) {
                     wanted.push((id.clone(), Some(record.version())));
                 }
             }
-            let told: BTreeSet<&PublicationId> = states.iter().map(|(id, ..)| id).collect();
-            looked_at += told.len() + self.records.bucket_len(*bucket);
+            let received: BTreeSet<&PublicationId> = states.iter().map(|(id, ..)| id).collect();
+            scanned += received.len() + self.records.bucket_len(*bucket);
             for number in self.records.in_bucket(owner, *bucket) {
                 let record = self.records.get(number);
-                // That it is missing does not say why. The owner of before knows who has it now, or what took its place.
-                if record.version().heard <= at && !told.contains(&record.id) {
+                // Do not just remove a replica that the owner lacks. Ask for it: the answer names its new owner or its
+                // successor.
+                if record.version().heard <= at && !received.contains(&record.id) {
                     wanted.push((record.id.clone(), Some(record.version())));
                 }
             }

@@ -162,7 +162,7 @@ fn what_differs_is_asked_for_or_told() {
 fn who_is_asked_for_what_is_long_gone_says_so_barely_later() {
     let mut side = Side::linked();
     let theirs = Version { time: SteadyTime(7), heard: HybridTime(7), node: OTHER.node };
-    side.distro.wanted(side.now, &mut side.members, OTHER.node, vec![(of("a"), Some(theirs)), (of("b"), None)]);
+    side.distro.send_requested(side.now, &mut side.members, OTHER.node, vec![(of("a"), Some(theirs)), (of("b"), None)]);
     assert_eq!(side.sent(0), [(1, vec![shown("a", &[])])]);
     assert_eq!(side.learn(&told("a", 8, THIRD, 1)), StateComparison::Newer, "whoever heard it later wins");
 }

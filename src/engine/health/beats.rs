@@ -26,7 +26,7 @@ pub enum Silence {
     Removed,
 }
 
-/// Numbers for operators.
+/// The gauges and counters of heartbeats, for metrics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HealthCounts {
     /// Instances that must beat.
@@ -54,21 +54,24 @@ struct BeatState {
 /// The heartbeats of a node.
 #[derive(Debug, Default)]
 pub(crate) struct Beats {
-    /// Due no later than the silence of the instance counts. A beat does not move the due time.
+    /// All instances that must send heartbeats, each due no later than its timeout. A heartbeat only stores its time,
+    /// and the poll reschedules the instance. That keeps heartbeats cheap.
     beating: DelayedTasks<BeatKey, BeatState>,
     /// When this node last began to run again after a pause, or joined others. All instances count as heard then.
-    awake: Tick,
-    /// When it last looked for silent instances.
-    looked: Tick,
+    restarted: Tick,
+    /// When [`Beats::poll`] last ran. Only the check of the invariants reads this.
+    last_poll: Tick,
     /// When a member was last silent, and the lease of the instances that have not beaten since.
     hold: (Tick, Millis),
+    /// How long a heartbeat that has arrived may wait until the node reads it.
+    pub(crate) queue_delay: Millis,
     /// Counts the changes of the members.
     epoch: u32,
     counts: HealthCounts,
 }
 
 impl Beats {
-    /// Numbers for operators.
+    /// The current gauges and counters, for metrics.
     pub(crate) fn counts(&self) -> HealthCounts {
         HealthCounts { beating: self.beating.len(), ..self.counts }
     }
@@ -78,8 +81,8 @@ impl Beats {
         self.beating.next_due().filter(|due| *due < Tick(Millis::MAX))
     }
 
-    /// Expects beats of the instance that `client` publishes for `service`. Call it again when the instance becomes healthy,
-    /// because its silence may count earlier then.
+    /// Starts the heartbeat timeout of the instance that `client` publishes for `service`. Call it again when the
+    /// instance becomes healthy, because a healthy instance has an earlier deadline.
     pub(crate) fn watch(&mut self, now: Tick, service: ServiceNo, client: ClientNo, registry: &Registry) {
         let key = (service, client);
         let due = deadline(&published(registry, key).instances()[0], now);
@@ -87,29 +90,37 @@ impl Beats {
         self.beating.add(key, BeatState { last: now, registered, is_held: false }, due);
     }
 
-    /// The client has just registered an instance that is watched.
+    /// Records that the client has just registered this instance here, so its content is current.
     pub(crate) fn confirm(&mut self, service: ServiceNo, client: ClientNo) {
-        self.beating.get_mut((service, client)).into_iter().for_each(|beating| beating.registered = Some(self.epoch));
+        if let Some(beating) = self.beating.get_mut((service, client)) {
+            beating.registered = Some(self.epoch);
+        }
     }
 
-    /// The members changed. One of them may have taken a write that it could not forward. It may have died with it, or
-    /// the write may have lost against one of the same moment.
-    pub(crate) fn doubt_all(&mut self) {
+    /// Marks the content of all instances as possibly stale, so that each client registers again after its next
+    /// heartbeat.
+    ///
+    /// This follows a change of the members: another node may have accepted a write that it could not forward.
+    pub(crate) fn mark_all_stale(&mut self) {
         self.epoch = self.epoch.wrapping_add(1);
     }
 
-    /// This node could not get heartbeats until now, so their absence says nothing.
+    /// Restarts all timeouts from `now`, because this node could not receive heartbeats until then.
     pub(crate) fn restart_timeouts(&mut self, now: Tick) {
-        self.awake = now;
+        self.restarted = now;
     }
 
-    /// A member is silent. Java 1.4.8 sends each heartbeat to a random node, and waits 50 s for the answer before it tries
-    /// another. So instances with the default timeouts may be silent for `lease` milliseconds.
+    /// Records that a member is silent at `now`. Healthy instances with the default timeouts that have sent no
+    /// heartbeat since then stay healthy until `lease` milliseconds after their last one.
+    ///
+    /// Java 1.4.8 sends each heartbeat to a random node, and waits 50 s for the answer before it tries another.
     pub(crate) fn hold(&mut self, now: Tick, lease: Millis) {
         self.hold = (now, lease);
     }
 
-    /// Whether another node may have known a newer registration of an instance.
+    /// Whether another node may have accepted a newer registration of an instance, because the client has not
+    /// registered here since the takeover or since [`Beats::mark_all_stale`]. False if no heartbeats are expected of
+    /// it.
     pub(crate) fn may_be_stale(&self, service: ServiceNo, client: ClientNo) -> bool {
         self.beating.get((service, client)).is_some_and(|beating| beating.registered != Some(self.epoch))
     }
@@ -126,45 +137,50 @@ impl Beats {
         self.beating.remove((service, client));
     }
 
-    /// Notes a beat. Returns whether the instance is one that must beat.
+    /// Stores the time of a heartbeat, without changing the health of the instance. Returns false, and does nothing, if
+    /// this node expects no heartbeats of it.
     pub(crate) fn beat(&mut self, now: Tick, service: ServiceNo, client: ClientNo) -> bool {
-        let beating = self.beating.get_mut((service, client));
-        beating.map(|beating| (beating.last, beating.is_held) = (now, false)).is_some()
+        let Some(beating) = self.beating.get_mut((service, client)) else { return false };
+        beating.last = now;
+        beating.is_held = false;
+        true
     }
 
-    /// The instances that are silent at `now`, and for how long, after a look at `limits::SILENT_PER_POLL` at most. The caller carries out the
-    /// outcomes before it calls again. `may_go` says whether an instance of a service may be removed now. If not, it is asked
-    /// again later.
+    /// Checks one batch of due instances. Returns those whose timeout has a consequence, each with its silence in
+    /// milliseconds. The caller must apply the consequences before it calls again. `may_remove` lets self-preservation
+    /// delay a removal.
     pub(crate) fn poll(
         &mut self,
         now: Tick,
         registry: &Registry,
-        mut may_go: impl FnMut(ServiceNo) -> bool,
+        mut may_remove: impl FnMut(ServiceNo) -> bool,
     ) -> Vec<(ServiceNo, ClientNo, Millis, Silence)> {
         let mut silent = Vec::new();
-        if self.overslept(now) {
-            self.restart_timeouts(now);
-        }
-        self.looked = now;
+
+        self.last_poll = now;
         for _ in 0..limits::SILENT_PER_POLL {
             let Some(((service, client), mut beating)) = self.beating.pop_due(now) else { break };
             let publisher = published(registry, (service, client));
             let instance = &publisher.instances()[0];
-            let last = beating.last.max(self.awake);
-            let (unhealthy_after, removed_after) = patience(instance);
+            let last = beating.last.max(self.restarted);
+            let (unhealthy_after, removed_after) = timeouts(instance);
             let (member_silent, lease) = self.hold;
             let is_held = last <= member_silent
                 && (unhealthy_after..lease).contains(&now.since(last))
                 && instance.healthy
                 && !instance.has_own_timeouts();
+            let timeout = deadline(instance, last);
             let due = if is_held {
                 if !std::mem::replace(&mut beating.is_held, true) {
                     silent.push((service, client, now.since(last), Silence::Held(lease - now.since(last))));
                 }
                 // Not later than the timeout of a heartbeat that arrives now.
                 (last + lease).min(now + unhealthy_after)
+            } else if (timeout..timeout + 2 * self.queue_delay).contains(&now) {
+                // Twice the delay: a heartbeat may need one turn for its connection, and one for itself.
+                (timeout + 2 * self.queue_delay).min(now + unhealthy_after.min(removed_after))
             } else if now.since(last) >= removed_after {
-                if may_go(service) {
+                if may_remove(service) {
                     self.counts.removed += 1;
                     silent.push((service, client, now.since(last), Silence::Removed));
                     continue;
@@ -175,50 +191,47 @@ impl Beats {
                 silent.push((service, client, now.since(last), Silence::Unhealthy));
                 last + removed_after
             } else {
-                deadline(instance, last)
+                timeout
             };
             self.beating.add((service, client), beating, due);
         }
         silent
     }
 
-    /// Whether this node did not run when something was due. Then beats may have come that nobody read. A node that looks all
-    /// the time, but does not keep up, did run.
-    pub(crate) fn overslept(&self, now: Tick) -> bool {
-        self.beating.next_due().is_some_and(|due| now.since(due.max(self.looked)) > limits::OVERSLEPT_MILLIS)
-    }
-
     /// Panics when an instance is watched that is not published, or would be found silent too late.
     pub(crate) fn assert_invariants(&self, registry: &Registry) {
         for (key, due) in self.beating.all() {
-            let last = self.beating.get(key).map_or(self.awake, |beating| beating.last.max(self.awake));
+            let last = self.beating.get(key).map_or(self.restarted, |beating| beating.last.max(self.restarted));
             let counts = deadline(&published(registry, key).instances()[0], last);
             // What was overdue at the last look is held back by self-preservation or a lease.
-            assert!(due <= counts || counts <= self.looked, "looked at by {counts:?}, not {due:?}");
+            assert!(due <= counts || counts <= self.last_poll, "looked at by {counts:?}, not {due:?}");
         }
         self.beating.assert_invariants();
     }
 }
 
-/// Who publishes an instance that beats, which is alone in its publication.
+/// The publication of an instance that sends heartbeats. It has exactly one instance. Panics if the registry lacks it.
 fn published(registry: &Registry, (service, client): BeatKey) -> SharedPublisher {
     registry.publisher(service, client).expect("an instance that beats is published")
 }
 
-/// How long an instance may be silent before it is unhealthy, and before it is removed. No instance is removed before
-/// [`limits::LEAST_SILENCE_MILLIS`]. A timeout below a second was meant in seconds, or no client could keep it, so it counts
-/// as that long too.
-fn patience(instance: &Instance) -> (Millis, Millis) {
+/// The milliseconds of silence after which an instance is unhealthy, and after which it is removed. Both are
+/// `Millis::MAX` if it never expires.
+///
+/// [`limits::LEAST_SILENCE_MILLIS`] is the minimum for a removal. It also replaces a health timeout below one second,
+/// which was probably meant in seconds.
+fn timeouts(instance: &Instance) -> (Millis, Millis) {
     let HeartBeat { timeout, delete_timeout, expires, .. } = instance.heart_beat();
     let least = limits::LEAST_SILENCE_MILLIS;
-    match expires {
-        true => (if timeout < 1_000 { least } else { timeout }, delete_timeout.max(least)),
-        false => (Millis::MAX, Millis::MAX),
+    if !expires {
+        return (Millis::MAX, Millis::MAX);
     }
+    let unhealthy_after = if timeout < 1_000 { least } else { timeout };
+    (unhealthy_after, delete_timeout.max(least))
 }
 
-/// When the silence of an instance that last beat at `last` counts.
+/// When an instance whose last heartbeat came at `last` becomes unhealthy or is removed, whichever is next.
 fn deadline(instance: &Instance, last: Tick) -> Tick {
-    let (unhealthy_after, removed_after) = patience(instance);
+    let (unhealthy_after, removed_after) = timeouts(instance);
     last + if instance.healthy { unhealthy_after.min(removed_after) } else { removed_after }
 }

@@ -77,6 +77,7 @@ fn after_a_pause_of_the_node_itself_silence_begins_anew() {
     let mut scene = Scene::new();
     scene.watch(80, &[]);
     // Due at 15 s; the node runs again after two minutes.
+    scene.beats.restart_timeouts(Tick(135_000));
     assert_eq!(scene.poll(135_000), []);
     assert_eq!(scene.beats.next_due(), Some(Tick(150_000)));
     assert_eq!(scene.poll(150_000), [Silence::Unhealthy]);

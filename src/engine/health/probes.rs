@@ -1,8 +1,8 @@
 //! Schedules the probes of this node, and turns their results into health changes.
 //!
-//! Every node knows all instances that are probed, and their moments: these follow from a hash of the instance and from the
-//! hybrid time, which all nodes share. So the probes are spread evenly over the interval, and a node that takes over an instance
-//! probes it at the same moments as the node before.
+//! Each probed instance has one *slot* in each interval: a time that follows from a hash of the instance and from the
+//! hybrid clock, which all nodes share. So probes are spread evenly, and a node that takes over an instance keeps its
+//! rhythm.
 //!
 //! A result that does not arrive in time is lost, and says nothing about the instance. It is the same when this node could not
 //! make the probe, or did not run meanwhile. A node that does not hear most of the others does not probe at all: its own network
@@ -59,7 +59,7 @@ pub(crate) struct HealthChange {
     pub reason: CompactString,
 }
 
-/// Numbers for operators.
+/// The gauges and counters of probes, for metrics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ProbeCounts {
     /// Instances that any node probes.
@@ -83,10 +83,10 @@ pub struct ProbeCounts {
 /// What is known of an instance that is probed.
 #[derive(Clone, Debug)]
 struct ProbedInstance {
-    /// The hash of its service and address. Its moments follow from it.
+    /// The hash of the service and the address, which decides the slot of the instance.
     hash: u64,
-    /// Hybrid time up to which its moments are done with.
-    looked: Millis,
+    /// The slots up to this hybrid time are handled.
+    handled_until: Millis,
     /// None if this node was never responsible for it. That saves memory for most instances.
     own: Option<Box<OwnProbes>>,
 }
@@ -98,7 +98,7 @@ struct OwnProbes {
     ours: Option<Tick>,
     /// How many results in a row were the same, and whether these probes passed.
     streak: (bool, u32),
-    /// When this node is to probe it first after it became responsible for it. After that, its moments count.
+    /// The time of the first probe after a takeover. Later probes follow the slots.
     first: Option<Tick>,
     /// When this node last began to probe it.
     begun: Option<Tick>,
@@ -107,12 +107,12 @@ struct OwnProbes {
 }
 
 impl ProbedInstance {
-    /// When to look at the instance again: when it is to be probed, or earlier because its interval may change.
-    fn next_look(&self, now: Tick, time: Millis, pace: &ProbePace) -> Tick {
+    /// When to check the instance again: at its next probe, or earlier, because an operator may shorten the interval.
+    fn next_check(&self, now: Tick, time: Millis, pace: &ProbePace) -> Tick {
         let wait = match self.own.as_ref().and_then(|own| own.first) {
             Some(first) => first.since(now),
             // Both clocks count whole milliseconds, so the moment may come a millisecond later.
-            None => last_moment(time, self.hash, pace.interval()) + pace.interval() - time + 1,
+            None => last_slot(time, self.hash, pace.interval()) + pace.interval() - time + 1,
         };
         now + wait.min(limits::PROBE_REVIEW_MILLIS)
     }
@@ -121,40 +121,40 @@ impl ProbedInstance {
 /// Schedules the probes of a node.
 #[derive(Debug, Default)]
 pub(crate) struct ProbeScheduler {
-    /// Due when the next moment of an instance is to be looked at.
+    /// All instances that any node probes, each due at its next check.
     instances: DelayedTasks<ProbeKey, ProbedInstance>,
     is_enabled: bool,
     /// How many equal results in a row change the health, if nothing else is set.
     times: u32,
     /// When the members last changed, or this node last began to run again after a pause.
-    unsettled: Tick,
+    last_reassignment: Tick,
     /// For how long the node that was responsible until then had made no probes.
     silence: Millis,
     /// When this node last began to run again after a pause.
     awake: Tick,
     /// When this node last began to probe again, because it ran again or was not cut off any more.
     resumed: Tick,
-    /// When this node last looked for probes that are due.
-    looked: Tick,
+
     last_number: u64,
     counts: ProbeCounts,
 }
 
 impl ProbeScheduler {
-    /// With the default switches.
+    /// A scheduler without instances, with the default switches.
     pub(crate) fn new() -> Self {
         let switches = Switches::default();
         Self { is_enabled: switches.checks(), times: switches.check_times(), ..Self::default() }
     }
 
-    /// Numbers for operators.
+    /// The current gauges and counters, for metrics.
     pub(crate) fn counts(&self) -> ProbeCounts {
         ProbeCounts { instances: self.instances.len(), ..self.counts }
     }
 
-    /// Operators changed the switches of the cluster.
+    /// Applies the cluster's switches: whether to probe at all, and how many results change the health.
     pub(crate) fn switch(&mut self, switches: &Switches) {
-        (self.is_enabled, self.times) = (switches.checks(), switches.check_times());
+        self.is_enabled = switches.checks();
+        self.times = switches.check_times();
     }
 
     /// When [`ProbeScheduler::poll`] has something to do.
@@ -162,7 +162,8 @@ impl ProbeScheduler {
         self.instances.next_due()
     }
 
-    /// What a client publishes for a service changed. `time` is hybrid time.
+    /// Updates the schedule after a publication changed: adds its new instances, and drops those that are gone or not
+    /// probed. `time` is hybrid time.
     pub(crate) fn follow(&mut self, now: Tick, time: Millis, location: (ServiceNo, ClientNo), registry: &Registry) {
         let Some(publisher) = registry.publisher(location.0, location.1) else { return };
         let is_persistent = publisher.client.id.is_persistent();
@@ -179,48 +180,55 @@ impl ProbeScheduler {
             }
             self.instances.remove(key(index));
             if let Some(hash) = hash {
-                let new = ProbedInstance { hash, looked: time + limits::PROBE_FIRST_MILLIS, own: None };
-                let due = new.next_look(now, time, &registry.probe(location.0, location.1, index as usize).1);
+                let new = ProbedInstance { hash, handled_until: time + limits::PROBE_FIRST_MILLIS, own: None };
+                let due = new.next_check(now, time, &registry.probe(location.0, location.1, index as usize).1);
                 self.instances.add(key(index), new, due);
             }
         }
         self.truncate(location, publisher.instances().len() as u32);
     }
 
-    /// A client publishes nothing for a service any more.
+    /// Stops probing all instances of a removed publication.
     pub(crate) fn forget(&mut self, location: (ServiceNo, ClientNo)) {
         self.truncate(location, 0);
     }
 
-    /// Forgets all but the first instances of a publication.
+    /// Stops probing the instances of a publication from the index `count` on.
     fn truncate(&mut self, (service, client): (ServiceNo, ClientNo), count: u32) {
         while let Some(key) = self.instances.first_in((service, client, count)..=(service, client, u32::MAX)) {
             self.instances.remove(key);
         }
     }
 
-    /// Notes whether other nodes are responsible from now on. Must be called after each change of the members.
-    pub(crate) fn follow_members(&mut self, now: Tick, before: &Cluster, cluster: &Cluster) {
-        if !before.owns_alike(cluster) {
+    /// Records when responsibilities changed, so that the first probe after a takeover keeps its distance from the last
+    /// probe of the previous node. Call it after each change of the members.
+    pub(crate) fn apply_member_changes(&mut self, now: Tick, before: &Cluster, cluster: &Cluster) {
+        if !before.has_same_owners(cluster) {
             // A death does not shorten the wait after the change before it.
-            let waited = self.silence + now.since(std::mem::replace(&mut self.unsettled, now));
+            let waited = self.silence + now.since(std::mem::replace(&mut self.last_reassignment, now));
             let died = |peer: &Peer| {
-                let before = before.peers.iter().find(|known| known.told == peer.told);
+                let before = before.peers.iter().find(|known| known.listed_address == peer.listed_address);
                 peer.state == MemberState::Down && before.is_some_and(|before| before.state != MemberState::Down)
             };
             self.silence = if cluster.peers.iter().any(died) { DEAD.min(waited) } else { 0 };
         }
         if is_cut_off(before) && !is_cut_off(cluster) {
-            (self.resumed, self.unsettled, self.silence) = (now, now, 0);
+            self.resumed = now;
+            self.last_reassignment = now;
+            self.silence = 0;
         }
     }
 
-    /// This node did not run until now. Another one may have taken over its instances meanwhile.
-    pub(crate) fn overslept(&mut self, now: Tick) {
-        (self.awake, self.resumed, self.unsettled, self.silence) = (now, now, now, 0);
+    /// Treats all instances as newly taken over after a pause of this node, because another node may have probed them
+    /// meanwhile.
+    pub(crate) fn resume_after_pause(&mut self, now: Tick) {
+        self.awake = now;
+        self.resumed = now;
+        self.last_reassignment = now;
+        self.silence = 0;
     }
 
-    /// The probes that are due, after a look at `limits::PROBES_PER_POLL` instances at most. `time` is hybrid time.
+    /// Checks one batch of due instances, and returns the probes that this node must run. `time` is hybrid time.
     pub(crate) fn poll(
         &mut self,
         now: Tick,
@@ -228,39 +236,35 @@ impl ProbeScheduler {
         registry: &Registry,
         cluster: &Cluster,
     ) -> Vec<ScheduledProbe> {
-        let is_late = |due: Tick| now.since(due.max(self.looked)) > limits::OVERSLEPT_MILLIS;
-        if self.instances.next_due().is_some_and(is_late) {
-            self.overslept(now);
-        }
-        self.looked = now;
         let may_probe = self.is_enabled && cluster.phase == Phase::Serving && !is_cut_off(cluster);
         let mut probes = Vec::new();
         for _ in 0..limits::PROBES_PER_POLL {
             let Some((key, mut probed)) = self.instances.pop_due(now) else { break };
             let (probe, pace, _) = registry.probe(key.0, key.1, key.2 as usize);
-            let moment = last_moment(time, probed.hash, pace.interval());
+            let slot = last_slot(time, probed.hash, pace.interval());
             let mut own = probed.own.as_deref().cloned().unwrap_or_default();
             // A shorter interval may have been set meanwhile.
             own.first = own.first.map(|first| first.min(now + pace.interval()));
-            if own.first.map_or(moment > probed.looked, |first| first <= now) {
+            if own.first.map_or(slot > probed.handled_until, |first| first <= now) {
                 let is_ours = |probe: &Probe| {
                     may_probe && cluster.responsible(&ClientId::address(&probe.ip, probe.port)) == cluster.this.node
                 };
-                let late = if own.first.take().is_some() { 0 } else { time - moment };
+                let late = if own.first.take().is_some() { 0 } else { time - slot };
                 let is_alone = cluster.peers.is_empty();
                 probes.extend(self.begin(now, (key, &mut own), probe.filter(is_ours), (&pace, late), is_alone));
             }
             if own.ours.is_some() || probed.own.is_some() {
                 **probed.own.get_or_insert_default() = own;
             }
-            probed.looked = probed.looked.max(time);
-            let due = probed.next_look(now, time, &pace);
+            probed.handled_until = probed.handled_until.max(time);
+            let due = probed.next_check(now, time, &pace);
             self.instances.add(key, probed, due);
         }
         probes
     }
 
-    /// Begins a probe that is due and `late`, unless it must wait or is left out. `probe` is None if it is not for this node.
+    /// Starts a due probe, which is `late` milliseconds behind its slot. Returns None if the probe is postponed after a
+    /// takeover, or skipped as too early or too late. `probe` is None if this node must not probe the instance.
     fn begin(
         &mut self,
         now: Tick,
@@ -275,7 +279,7 @@ impl ProbeScheduler {
         let probe = probe?;
         // Another node may have probed it just before this one became responsible.
         let pause = pace.interval() - self.silence.min(pace.interval());
-        if since == now && now.since(self.unsettled) < pause && !is_alone {
+        if since == now && now.since(self.last_reassignment) < pause && !is_alone {
             own.first = Some(now + pause);
             return None;
         }
@@ -288,11 +292,13 @@ impl ProbeScheduler {
         }
         self.last_number += 1;
         own.begun = Some(now);
-        own.running = Some((self.last_number, now + probe.timeout + limits::OVERSLEPT_MILLIS));
+        own.running = Some((self.last_number, now + probe.timeout + limits::MIN_PAUSE_MILLIS));
         Some(ScheduledProbe { id: ProbeId { instance, number: self.last_number }, probe, late })
     }
 
-    /// Takes the result of a probe. Returns the new health of the instance, if that changes. `node` is the address of this node.
+    /// Counts the result of a probe. Returns the health change for the caller to apply, once enough results in a row
+    /// contradict the current health. Late, unknown and unexpected results change no health. `node` is the address of
+    /// this node, for the reason text.
     pub(crate) fn record_result(
         &mut self,
         now: Tick,
@@ -352,13 +358,14 @@ impl ProbeScheduler {
     }
 }
 
-/// Whether this node does not hear most of the other members, although they may be alive.
+/// Whether more than half of the other members are suspect. This node's own network may then be broken, so it must not
+/// probe. Members that are confirmed down are not suspect.
 fn is_cut_off(cluster: &Cluster) -> bool {
     let silent = cluster.peers.iter().filter(|peer| peer.state == MemberState::Suspect).count();
     silent * 2 > cluster.peers.len()
 }
 
-/// The same on all nodes.
+/// The hash that decides the slot of an instance. All nodes compute the same.
 fn hash(service: &ServiceKey, instance: &Instance) -> u64 {
     let mut hash = Fingerprint::default();
     hash.service(service);
@@ -368,7 +375,8 @@ fn hash(service: &ServiceKey, instance: &Instance) -> u64 {
     hash.finish()
 }
 
-/// The last moment of an instance that is not after `time`.
-fn last_moment(time: Millis, hash: u64, interval: Millis) -> Millis {
+/// The latest scheduled probe time that is not after `time`, in hybrid time. Probes are `interval` apart, with an
+/// offset from the instance's `hash` that spreads them evenly.
+fn last_slot(time: Millis, hash: u64, interval: Millis) -> Millis {
     time.saturating_sub((time + interval - hash % interval) % interval)
 }

@@ -11,24 +11,25 @@ use roster_wire::peer::Message;
 use crate::registry::{Registry, StatusKey};
 
 /// How long the digests of two nodes may differ, because a health status is on its way.
-const PATIENCE: Millis = 1_500;
+const GRACE_MILLIS: Millis = 1_500;
 /// Pause between two messages to a member. A slow member must not have to queue many of them.
 const PAUSE: Millis = 50;
 /// Health statuses that may wait to be sent, or for their instances. More are left to the comparison of digests.
-const WAITING: usize = 64 * limits::HEALTH_STATUSES;
-/// The longest delay of Distro's digest for a starting member. It is about the time to send [`WAITING`] health statuses.
-const MAX_DIGEST_DELAY: Millis = PAUSE * (WAITING / limits::HEALTH_STATUSES) as Millis;
+const MAX_QUEUED: usize = 64 * limits::HEALTH_STATUSES;
+/// The longest delay of Distro's digest for a starting member. It is about the time to send [`MAX_QUEUED`] health statuses.
+const MAX_DIGEST_DELAY: Millis = PAUSE * (MAX_QUEUED / limits::HEALTH_STATUSES) as Millis;
 
 /// The health statuses that wait to be sent.
 #[derive(Debug, Default)]
 pub(crate) struct StatusSync {
-    /// Found out by this node since the last poll.
+    /// The results of this node's probes that are still to be broadcast.
     news: Vec<InstanceHealth>,
     /// When the next messages may be sent.
     next: Tick,
     /// Members whose health statuses differ from those of this node.
     members: BTreeMap<NodeId, DivergedMember>,
-    /// What this node was told while it starts. The instances may come later, from a member or from the Raft log.
+    /// Health statuses that arrived while this node was starting. Their instances may arrive later, from a member or
+    /// from the Raft log.
     pub(crate) early: BTreeMap<(PublicationId, Address), HealthStatus>,
 }
 
@@ -38,27 +39,30 @@ struct DivergedMember {
     since: Tick,
     /// When this node last began to send all health statuses.
     sent: Option<Tick>,
-    /// Where to go on with sending. None when all was sent.
+    /// The cursor of the full sync: None if none runs, `Some(None)` at its start, and otherwise the last key that was
+    /// sent.
     next: Option<Option<StatusKey>>,
 }
 
 impl StatusSync {
-    /// Queues a new health status for all members.
+    /// Queues a new health status for all members. If the queue is full it is dropped, and the comparison of digests
+    /// repairs that.
     pub(crate) fn broadcast(&mut self, status: InstanceHealth) {
-        if self.news.len() < WAITING {
+        if self.news.len() < MAX_QUEUED {
             self.news.push(status);
         }
     }
 
-    /// Keeps a health status in [`StatusSync::early`], unless a newer one is there.
+    /// Buffers a health status that arrived while this node starts, because its instance may arrive later. Drops it if
+    /// a newer one is buffered, or if the buffer has no room.
     pub(crate) fn keep(&mut self, InstanceHealth { publication, address, status }: InstanceHealth) {
         let key = (publication, address);
-        if self.early.get(&key).map_or(self.early.len() < WAITING, |known| known.rank() < status.rank()) {
+        if self.early.get(&key).map_or(self.early.len() < MAX_QUEUED, |known| known.rank() < status.rank()) {
             self.early.insert(key, status);
         }
     }
 
-    /// A member is connected. It may be new, so it gets all health statuses before it serves.
+    /// Starts a full sync to a newly connected member, which may need all health statuses before it serves.
     pub(crate) fn member_connected(&mut self, now: Tick, member: NodeId) {
         self.members.insert(member, DivergedMember { since: now, sent: Some(now), next: Some(None) });
     }
@@ -71,17 +75,19 @@ impl StatusSync {
         is_initial_sync.then(|| self.next.min(member.since + MAX_DIGEST_DELAY))
     }
 
-    /// Compares the digest of a member with that of this node.
+    /// Records whether a member's digest of health statuses `differs` from the local one. Starts a full sync if the
+    /// difference lasts. A match cancels a running one.
     pub(crate) fn compare(&mut self, now: Tick, member: NodeId, differs: bool) {
         if !differs {
             self.members.remove(&member);
             return;
         }
         let known = self.members.entry(member).or_insert(DivergedMember { since: now, sent: None, next: None });
-        let is_patient = now.since(known.since) < PATIENCE;
+        let is_recent = now.since(known.since) < GRACE_MILLIS;
         let was_sent = known.sent.is_some_and(|sent| now.since(sent) < limits::VERIFY_MILLIS);
-        if !is_patient && !was_sent && known.next.is_none() {
-            (known.sent, known.next) = (Some(now), Some(None));
+        if !is_recent && !was_sent && known.next.is_none() {
+            known.sent = Some(now);
+            known.next = Some(None);
         }
     }
 
@@ -91,7 +97,7 @@ impl StatusSync {
         is_due.then_some(self.next)
     }
 
-    /// The messages to send at [`StatusSync::next_due`], each to one of `members`.
+    /// Appends one batch of new health statuses for all `members` to `out`, and one batch of each running full sync.
     pub(crate) fn poll(
         &mut self,
         now: Tick,

@@ -1,7 +1,7 @@
 //! Decides what a migration does with one persistent value, by a three-way comparison.
 //!
-//! The state machine has the digest that the value had when both sides were last equal. So any node can tell which side has changed
-//! it, and an interrupted copy goes on.
+//! The state machine has the digest that the value had when both sides were last equal. So any node can tell which side
+//! has changed it, and an interrupted copy goes on.
 
 use std::collections::BTreeSet;
 
@@ -31,7 +31,8 @@ pub enum CopyConflict {
     Admin,
 }
 
-/// The hash of what both sides can store of a value. None for settings that are the defaults.
+/// The hash of those parts of a value that both Nacos and Roster can store, to tell which side changed it. `None` for
+/// default settings of a service or cluster, which thus count as absent.
 pub fn digest(value: &CommittedValue) -> Option<u64> {
     let text = |text: &Option<CompactString>| text.clone().unwrap_or_default();
     let encoded = match value {
@@ -43,7 +44,8 @@ pub fn digest(value: &CommittedValue) -> Option<u64> {
             encode(&Some(metadata).filter(|set| *set != ClusterMetadata::default())?)
         }
         CommittedValue::Config(config) if config.audience == Audience::All => {
-            let (of, tags) = (&config.attributes, config.attributes.each_tag().collect::<BTreeSet<_>>());
+            let of = &config.attributes;
+            let tags = config.attributes.each_tag().collect::<BTreeSet<_>>();
             encode(&(&config.md5, of.format, text(&of.description), text(&of.app), tags))
         }
         CommittedValue::Config(gray) => encode(&(&gray.md5, &gray.audience)),
@@ -54,7 +56,9 @@ pub fn digest(value: &CommittedValue) -> Option<u64> {
     Some(xxh3_64(&encoded))
 }
 
-/// What to propose so that Roster has `theirs`. None if there is nothing to do. `by` is the author of a removal.
+/// Plans how to make Roster's value for `key` equal to `theirs`, the value in Nacos. `None` if there is nothing to do.
+/// Fails if the value was changed in Roster, unless `overwrite` is set, or if an admin would change. `by` is the author
+/// of a removal.
 pub fn plan_copy(
     state: &State,
     key: &CommittedKey,
@@ -62,7 +66,8 @@ pub fn plan_copy(
     overwrite: bool,
     by: ChangedBy,
 ) -> Result<Option<ValueCopy>, CopyConflict> {
-    let (ours, base) = (state.get(key), state.copied(key));
+    let ours = state.get(key);
+    let base = state.copied(key);
     let [own, wanted] = [&ours, &theirs].map(|value| value.as_ref().and_then(digest));
     let copy = |change| ValueCopy { key: key.clone(), expected: state.fingerprint(key), change, digest: wanted };
     if own == wanted || (wanted, base) == (None, None) {
@@ -128,7 +133,8 @@ pub fn proposal_for(value: CommittedValue, exists: bool) -> Option<Proposal> {
     })
 }
 
-/// None for settings, which expire by themselves.
+/// The proposal that removes the value with this key. `by` is the author if it is a config. `None` for the kinds that a
+/// migration never removes, such as overrides and the settings of services, which expire by themselves.
 fn removing(key: CommittedKey, by: ChangedBy) -> Option<Proposal> {
     Some(match key {
         CommittedKey::Instance(service, ip, port) => {

@@ -1,10 +1,10 @@
 //! The rules for imported instances, whatever their origin is (decision 53).
 //!
-//! An imported instance is a publication without heartbeats. Distro replicates it like that of a client over HTTP, so it outlives
-//! its node. An [`Importer`] has what its origin said, and makes the writes that bring the registry there.
+//! An imported instance is a publication without heartbeats. Distro replicates it like that of a client over HTTP, so
+//! it outlives its node. An [`Importer`] has what its origin said, and makes the writes that bring the registry there.
 //!
-//! **Silence is not absence.** An importer has no timer. It removes an instance when the origin has listed it and then does not,
-//! or in [`Importer::confirm`], when the origin has just answered.
+//! **Silence is not absence.** An importer has no timer. It removes an instance when the origin has listed it and then
+//! does not, or in [`Importer::confirm`], when the origin has just answered.
 //!
 //! `copy.rs` decides what a migration does with persistent values.
 
@@ -35,7 +35,7 @@ pub struct ImportRules {
     pub hold: Millis,
     /// How long an instance stays after the origin has dropped it.
     pub linger: Millis,
-    /// The most instances. One counts once for each KiB that it needs.
+    /// The maximum number of instances. An instance counts once for each KiB that it needs.
     pub budget: usize,
 }
 
@@ -71,7 +71,8 @@ type ImportKey = (Arc<ServiceKey>, Address);
 #[derive(Debug)]
 pub struct Importer {
     origin: CompactString,
-    mark: CompactString,
+    /// The origin label that this cluster puts on the instances that it exports.
+    own_label: CompactString,
     rules: ImportRules,
     /// What the origin has listed since the last reset. No service is empty.
     listed: BTreeMap<Arc<ServiceKey>, BTreeMap<Address, Box<Instance>>>,
@@ -80,12 +81,15 @@ pub struct Importer {
     watcher: Watcher,
     /// Where the registry differs, due when it may be corrected.
     delayed: DelayedTasks<ImportKey, ()>,
+    /// The addresses that [`Importer::next_write`] checks and writes next.
     ready: VecDeque<ImportKey>,
     counts: ImportCounts,
-    /// By how much the registry has grown since it was last equal. Resets do not get around the budget.
+    /// The weight added to the registry since it last matched the origin. It survives a reset, so that resets cannot
+    /// bypass the budget.
     growth: usize,
 }
 
+/// What an instance uses of the import budget: its size in KiB, rounded up.
 fn weight(instance: &Instance) -> usize {
     instance.bytes().div_ceil(1024)
 }
@@ -96,28 +100,32 @@ pub(crate) fn imports_of<'a>(view: &'a ServiceView, origin: &'a str) -> impl Ite
     own.flat_map(|publisher| publisher.instances())
 }
 
-/// Whether an instance may go to an origin. Nothing goes back to where it came from.
+/// Whether an instance may be exported to the origin `to`. False if its origin label says that it came from there,
+/// which prevents loops. Instances of linked sites always pass, because their origin label was set by another cluster.
 pub fn may_export(instance: &Instance, to: &str) -> bool {
     instance.metadata.get(Origin::LABEL) != Some(to) || instance.metadata.get(Origin::SITE_LABEL).is_some()
 }
 
-/// The instances of a service that a migration registers in Nacos: the ephemeral ones of this site, with the mark of this cluster.
-pub fn mirrored(view: &ServiceView, mark: &str) -> Vec<Instance> {
+/// The instances of a service that a migration registers in Nacos: the ephemeral ones of this site that did not come
+/// from Nacos. Each gets `own_label` as its origin label, so that it is not imported back.
+pub fn mirrored(view: &ServiceView, own_label: &str) -> Vec<Instance> {
     let own = view.visible().filter(|(client, _)| !client.is_persistent() && client.site().is_none());
-    let own = own.map(|(_, instance)| instance).filter(|instance| may_export(instance, Origin::NACOS));
-    own.map(|one| Instance { metadata: one.metadata.with(Origin::LABEL, mark), ..one.into_owned() }).collect()
+    // The client decides too, because an operator can remove the label.
+    let own = own.filter(|(client, _)| client.origin() != Some(Origin::NACOS)).map(|(_, instance)| instance);
+    let own = own.filter(|one| may_export(one, Origin::NACOS) && may_export(one, own_label));
+    own.map(|one| Instance { metadata: one.metadata.with(Origin::LABEL, own_label), ..one.into_owned() }).collect()
 }
 
 impl Importer {
-    /// An importer that has heard nothing. `mark` is the label [`Origin::LABEL`] of what this cluster exports.
-    pub fn new(now: Tick, origin: &str, mark: &str, rules: ImportRules) -> Self {
+    /// An importer that has heard nothing. `own_label` is the label [`Origin::LABEL`] of what this cluster exports.
+    pub fn new(now: Tick, origin: &str, own_label: &str, rules: ImportRules) -> Self {
         Self {
             origin: origin.into(),
-            mark: mark.into(),
+            own_label: own_label.into(),
             rules,
             listed: BTreeMap::new(),
             hold_until: now + rules.hold,
-            watcher: Watcher::with_reserves(),
+            watcher: Watcher::with_standby_sites(),
             delayed: DelayedTasks::default(),
             ready: VecDeque::new(),
             counts: ImportCounts::default(),
@@ -125,23 +133,26 @@ impl Importer {
         }
     }
 
-    /// The origin lists everything anew. It may have lost instances that still run.
+    /// Forgets what the origin has listed, because it is about to list everything again. Imported instances stay for
+    /// [`ImportRules::hold`], because the origin may have restarted and lost instances that still run.
     pub fn reset(&mut self, now: Tick) {
-        *self = Self { growth: self.growth, ..Self::new(now, &self.origin, &self.mark, self.rules) };
+        *self = Self { growth: self.growth, ..Self::new(now, &self.origin, &self.own_label, self.rules) };
     }
 
-    /// Numbers for operators.
+    /// How many services and instances are imported, held and refused, for operators.
     pub fn counts(&self) -> ImportCounts {
         ImportCounts { services: self.listed.len(), held: self.delayed.len(), ..self.counts }
     }
 
-    /// Whether an instance is the origin's own: it is neither from this cluster nor from a third site. So there are no loops.
+    /// Whether an instance is the origin's own: it is neither from this cluster nor from a third site. So there are no
+    /// loops.
     pub(crate) fn accepts(&self, instance: &Instance) -> bool {
-        let is_echo = instance.metadata.get(Origin::LABEL).is_some_and(|from| from == self.mark || from == self.origin);
+        let is_echo =
+            instance.metadata.get(Origin::LABEL).is_some_and(|from| from == self.own_label || from == self.origin);
         !is_echo && instance.metadata.get(Origin::SITE_LABEL).is_none()
     }
 
-    /// The addresses that an update takes away.
+    /// The addresses that the origin has listed so far, and no longer lists after this update.
     pub fn dropped_by(&self, update: &ImportedService) -> Vec<Address> {
         let Some(known) = self.listed.get(&update.key) else { return Vec::new() };
         let staying: BTreeSet<_> =
@@ -155,10 +166,14 @@ impl Importer {
         }
     }
 
-    /// Takes what the origin says. Callable instances are written first and removals last, so callers always have one.
+    /// Records what the origin reports about a service, and queues the writes. Callable instances are written first and
+    /// removals last, so that callers always have an instance.
     pub fn update(&mut self, now: Tick, update: ImportedService) {
-        let (dropped, ImportedService { key, mut instances, .. }) = (self.dropped_by(&update), update);
-        dropped.iter().for_each(|address| self.set(&key, address, None));
+        let dropped = self.dropped_by(&update);
+        let ImportedService { key, mut instances, .. } = update;
+        for address in &dropped {
+            self.set(&key, address, None);
+        }
         instances.retain(|instance| self.accepts(instance));
         // Nacos lists an address once for each client, in any order. The choice must not depend on that.
         let rank = |instance: &Instance| (!instance.is_callable(), encode(instance));
@@ -176,24 +191,30 @@ impl Importer {
         }
     }
 
-    /// The origin cannot list a service. Its instances stay as they are.
+    /// Treats the already imported instances of a service as listed, so that they stay although the origin failed to
+    /// list the service.
     pub fn keep(&mut self, views: &Views, key: &Arc<ServiceKey>) {
         if let Some(view) = views.find(key).map(|service| service.view()).filter(|_| !self.listed.contains_key(key)) {
-            imports_of(&view, &self.origin.clone()).for_each(|instance| self.add(key, instance.clone()));
+            for instance in imports_of(&view, &self.origin.clone()) {
+                self.add(key, instance.clone());
+            }
         }
     }
 
-    /// Names the origin. Only the origin probes its instances.
+    /// Adds the origin label to an instance, and removes its health check labels, because only the origin probes it.
     fn labelled(&self, instance: Instance) -> Instance {
         let label = if Origin::is_site(&self.origin) { Origin::SITE_LABEL } else { Origin::LABEL };
         let own = instance.metadata.iter().filter(|(key, _)| !key.starts_with("roster.check"));
         Instance { metadata: Metadata::from_pairs(own.chain([(label, &*self.origin)]).collect()), ..instance }
     }
 
+    /// The instance that the origin lists at an address of a service.
     fn get(&self, (key, address): &ImportKey) -> Option<&Instance> {
         self.listed.get(key)?.get(address).map(Box::as_ref)
     }
 
+    /// Records a new or changed instance of the origin, and queues its write. If it exceeds the budget, it counts as
+    /// refused and its address as unlisted.
     fn add(&mut self, key: &Arc<ServiceKey>, instance: Instance) {
         let place = (key.clone(), address(&instance));
         let known = self.get(&place);
@@ -207,6 +228,7 @@ impl Importer {
         self.ready.push_back(place);
     }
 
+    /// Stores or, for `None`, removes the listed instance at an address, and updates the counts. Queues no write.
     fn set(&mut self, key: &Arc<ServiceKey>, address: &Address, instance: Option<Instance>) {
         let all = self.listed.entry(key.clone()).or_default();
         if let Some(before) = all.remove(address) {
@@ -222,15 +244,16 @@ impl Importer {
         }
     }
 
+    /// Whether the registry differs at an address from what the origin lists.
     fn differs(&self, views: &Views, place: &ImportKey) -> bool {
         !views.is_imported(&self.origin, &place.0, &place.1, self.get(place))
     }
 
-    /// The origin has just answered, and has listed everything. Compares some of the registry with that. Returns whether to call
-    /// it again at once.
+    /// Compares one batch of the registry with what the origin lists, and schedules corrections. Call it only when the
+    /// origin has listed everything and has just answered. Returns whether more batches remain.
     pub fn confirm(&mut self, now: Tick, views: &Views) -> bool {
-        let news = self.watcher.next(views);
-        for place in news.events.into_iter().flat_map(|event| self.touched_by(event, views)).collect::<Vec<_>>() {
+        let update = self.watcher.next(views);
+        for place in update.events.into_iter().flat_map(|event| self.touched_by(event, views)).collect::<Vec<_>>() {
             if self.differs(views, &place) {
                 let earliest =
                     if self.get(&place).is_some() { now } else { self.hold_until.max(now + self.rules.linger) };
@@ -240,13 +263,13 @@ impl Importer {
             }
         }
         self.ready.extend(std::iter::from_fn(|| self.delayed.pop_due(now)).map(|(place, ())| place));
-        if news.state.is_some() && self.delayed.is_empty() {
+        if update.state.is_some() && self.delayed.is_empty() {
             self.growth = 0;
         }
-        news.state.is_none()
+        update.state.is_none()
     }
 
-    /// Where the registry may differ after an event.
+    /// The addresses to compare with the origin again after an event of the registry.
     fn touched_by(&self, event: WatchEvent, views: &Views) -> Vec<ImportKey> {
         let listed = |key: &Arc<ServiceKey>| -> Vec<ImportKey> {
             self.listed.get(key).into_iter().flat_map(BTreeMap::keys).map(|one| (key.clone(), one.clone())).collect()
@@ -267,13 +290,15 @@ impl Importer {
         }
     }
 
-    /// The next write for the node, which must get it before the next call. None if the registry has all that is due.
+    /// Takes the next registration or deregistration that brings the registry in line with the origin. The caller must
+    /// pass it to the node before the next call. New instances beyond the budget are dropped and counted as refused.
+    /// `None` if nothing is due.
     pub fn next_write(&mut self, views: &Views) -> Option<Input> {
         while let Some(place) = self.ready.pop_front() {
-            let instance = match self.differs(views, &place) {
-                true => self.get(&place).cloned(),
-                false => continue,
-            };
+            if !self.differs(views, &place) {
+                continue;
+            }
+            let instance = self.get(&place).cloned();
             let (key, address) = place;
             match &instance {
                 None => self.growth = self.growth.saturating_sub(1),

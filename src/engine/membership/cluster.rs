@@ -9,7 +9,7 @@ use crate::distro::responsible_node::{responsible, weight};
 /// This node and the other members. A new one is made after each change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cluster {
-    /// This node, in this life.
+    /// The incarnation of this node.
     pub this: Incarnation,
     /// The main address of this node.
     pub address: CompactString,
@@ -23,12 +23,12 @@ pub struct Cluster {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Peer {
     /// The address in the list of members. It identifies the member as long as it is one.
-    pub told: CompactString,
+    pub listed_address: CompactString,
     /// Its main address, `host:port`, as it says itself.
     pub address: CompactString,
-    /// Its id and life. None until it was heard of.
+    /// The member's node id and start time. None until this node has learned them.
     pub incarnation: Option<Incarnation>,
-    /// Whether this node hears it.
+    /// The verdict of the failure detector.
     pub state: MemberState,
     /// Whether it loads, serves or leaves.
     pub phase: Phase,
@@ -37,24 +37,25 @@ pub struct Peer {
 }
 
 impl Peer {
-    /// A member that was never heard of.
-    pub fn unheard(told: CompactString) -> Self {
-        Self { address: told.clone(), told, ..Self::default() }
+    /// A member of which only the address in the list of members is known.
+    pub fn unheard(listed_address: CompactString) -> Self {
+        Self { address: listed_address.clone(), listed_address, ..Self::default() }
     }
 
-    /// Whether it can be responsible for clients. Dead, loading and leaving nodes cannot.
+    /// Whether the member can be responsible for HTTP clients. Dead, loading and leaving members cannot.
     pub(super) fn takes_clients(&self) -> bool {
         self.state != MemberState::Down && self.phase == Phase::Serving
     }
 
-    /// Its id, once it is known.
+    /// The member's node id. `None` until this node has learned it.
     pub fn id(&self) -> Option<NodeId> {
         self.incarnation.map(|incarnation| incarnation.node)
     }
 }
 
 impl Cluster {
-    /// The node that is responsible for a client known by its address. This node, if no other can be.
+    /// The node that should own the publications of an HTTP client, by rendezvous hashing over the serving nodes. This
+    /// node, if no node serves.
     pub fn responsible(&self, client: &ClientId) -> NodeId {
         let this = (self.phase == Phase::Serving).then_some(self.this.node);
         let others = self.peers.iter().filter(|peer| peer.takes_clients()).filter_map(Peer::id);
@@ -70,14 +71,15 @@ impl Cluster {
         (self.phase == Phase::Serving).then(|| before.count())
     }
 
-    /// Whether a life of a node goes on: the node is neither down nor leaving, and did not restart.
-    pub(crate) fn is_alive(&self, life: Incarnation) -> bool {
-        let is_up = |peer: &Peer| peer.incarnation == Some(life) && peer.state != MemberState::Down;
-        life == self.this || self.peers.iter().any(|peer| is_up(peer) && peer.phase != Phase::Leaving)
+    /// Whether an incarnation still owns its publications: its node is neither down nor leaving, and has not restarted.
+    pub(crate) fn is_alive(&self, incarnation: Incarnation) -> bool {
+        let is_up = |peer: &Peer| peer.incarnation == Some(incarnation) && peer.state != MemberState::Down;
+        incarnation == self.this || self.peers.iter().any(|peer| is_up(peer) && peer.phase != Phase::Leaving)
     }
 
-    /// Whether all clients have the same owners in both clusters.
-    pub(crate) fn owns_alike(&self, other: &Self) -> bool {
+    /// Whether both views agree on which incarnations are alive and which nodes are responsible. If not, replicas need
+    /// leases or new owners.
+    pub(crate) fn has_same_owners(&self, other: &Self) -> bool {
         let of = |peer: &Peer| (peer.incarnation, peer.state == MemberState::Down, peer.phase);
         self.phase == other.phase && self.peers.iter().map(of).eq(other.peers.iter().map(of))
     }
@@ -88,13 +90,14 @@ impl Cluster {
         self.peers.iter().zip(&before.peers).any(|(now, before)| is_up(now) && !is_up(before))
     }
 
-    /// The member with this id.
+    /// The other member with this id. `None` for this node's own id, or an unknown one.
     pub fn peer(&self, id: NodeId) -> Option<&Peer> {
         self.peers.iter().find(|peer| peer.id() == Some(id))
     }
 
-    /// The member that must do a write of this client. None when this node does it: it is responsible, or the responsible
-    /// member is not heard. Whoever does a write owns the client from then on.
+    /// The member to which a write of this HTTP client must be forwarded. `None` if this node handles the write,
+    /// because it is responsible itself or the responsible member is not up. The node that handles a write becomes the
+    /// owner.
     pub fn forward_to(&self, client: &ClientId) -> Option<NodeId> {
         if self.peers.is_empty() {
             return None;

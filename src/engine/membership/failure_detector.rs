@@ -36,11 +36,12 @@ pub(crate) const ALONE_MILLIS: Millis = 180_000;
 /// A change in the liveness of a member's incarnation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Transition {
-    /// It is heard, for the first time or again.
+    /// The member was down, and its messages arrive again.
     Returned(Incarnation),
-    /// Most members miss it, or it was removed from the cluster. Its clients may be on their way to other nodes.
+    /// A majority reports the member as silent, or it was removed from the cluster. The leases of its clients begin.
     Confirmed(Incarnation),
-    /// This node alone missed it for so long that its clients are given up.
+    /// The member has been silent here for [`ALONE_MILLIS`] without a majority to confirm it. Its clients get no
+    /// further lease.
     GivenUp(Incarnation),
     /// It said that it is about to stop.
     Leaving(Incarnation),
@@ -48,47 +49,73 @@ pub(crate) enum Transition {
     Replaced(Incarnation),
 }
 
+/// What this node itself receives from a member. Unlike [`MemberState`], it does not depend on the opinion of other members.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Contact {
+    /// Nothing has arrived from this incarnation yet.
+    Unknown,
+    /// Nothing has arrived for longer than [`MemberSettings::suspect`]. Holds the time of the last message.
+    Silent(Tick),
+    /// Messages arrive again after a silence or a pause, but no digest has matched since. Replicas may be outdated.
+    Resyncing,
+    /// Messages arrive, and no silence or pause has left a gap in the replicas.
+    Current,
+}
+
+impl Contact {
+    /// Whether messages of the member arrive.
+    pub(crate) fn is_receiving(self) -> bool {
+        matches!(self, Self::Resyncing | Self::Current)
+    }
+
+    /// Whether messages of the member have stopped arriving.
+    pub(crate) fn is_silent(self) -> bool {
+        matches!(self, Self::Silent(_))
+    }
+}
+
 /// All that this node knows of one other member.
 #[derive(Debug, Default)]
 pub struct Member {
-    /// What readers see of it.
+    /// The part that readers see in [`Cluster`].
     pub peer: Peer,
-    /// What it has of the publications here, and what is on its way to it.
+    /// What is still to be sent to the member.
     pub progress: Progress,
-    /// When it was heard last.
+    /// When the last message of the member arrived.
     pub heard: Option<Tick>,
-    /// When it was heard last, if that is too long ago.
-    pub(super) missed_since: Option<Tick>,
-    /// The members that it misses itself.
-    pub(super) misses: BTreeSet<NodeId>,
-    /// Whether it says that it does not hear this node.
-    is_deaf: bool,
-    /// When this node last found that it has all that the member owns. None since the member was away.
+    /// The time of the last message, while the member is [`Contact::Silent`].
+    pub(super) silent_since: Option<Tick>,
+    /// The nodes that the member reports as silent.
+    pub(super) reports_silent: BTreeSet<NodeId>,
+    /// Whether the member reports that it does not receive this node's messages.
+    suspects_this_node: bool,
+    /// When a digest of the member last matched the replicas here. None if none has since the member was down.
     pub has_all: Option<Tick>,
-    /// When it was last heard before a silence, or before this node did not run. None until it is heard again, and after its data
-    /// was verified.
+    /// Since when replicas of the member's publications may be outdated: its last message before a silence or a pause.
+    /// Set while the member is [`Contact::Resyncing`], and kept if it falls silent again.
     stale_since: Option<Tick>,
     /// When this node ran again after a pause. None once a heartbeat has come that the member sent after that. Until then its
     /// messages may have waited in the socket, and say nothing of the present.
     backlog_until: Option<Tick>,
     /// The numbers of messages from it that are to be acknowledged once there is a stream to it.
     owed_acks: Vec<u64>,
-    /// What it knows of the members that this node lacks.
+    /// The member's last report about third members that this node cannot reach.
     pub(super) known: Vec<MemberGossip>,
 }
 
 impl Member {
-    /// Whether it is heard and not missed.
-    pub(super) fn is_heard(&self) -> bool {
-        self.heard.is_some() && self.missed_since.is_none()
+    /// Whether messages of the member arrive here, and whether its replicas may be outdated.
+    pub(crate) fn contact(&self) -> Contact {
+        match (self.heard, self.silent_since, self.stale_since) {
+            (None, _, _) => Contact::Unknown,
+            (_, Some(since), _) => Contact::Silent(since),
+            (_, None, Some(_)) => Contact::Resyncing,
+            (_, None, None) => Contact::Current,
+        }
     }
 
-    /// Whether it is heard, and its data was verified since the last silence or pause.
-    fn is_in_touch(&self) -> bool {
-        self.is_heard() && self.stale_since.is_none()
-    }
-
-    /// This node has all that the member owns.
+    /// Records that a digest of the member matched the replicas here. That ends [`Contact::Resyncing`], unless the
+    /// digest may have waited in the socket during a pause.
     pub(crate) fn verify(&mut self, now: Tick) {
         self.has_all = Some(now);
         if self.backlog_until.is_none() {
@@ -96,23 +123,19 @@ impl Member {
         }
     }
 
-    /// Whether it is neither reached nor heard.
-    pub(crate) fn is_away(&self) -> bool {
-        matches!(self.progress.link, StreamState::Refused | StreamState::Failed) && !self.is_heard()
+    /// Whether both directions are broken: the stream to the member cannot be opened, and no messages arrive from it.
+    pub(crate) fn is_unreachable(&self) -> bool {
+        matches!(self.progress.link, StreamState::Refused | StreamState::Failed) && !self.contact().is_receiving()
     }
 
-    /// Whether it may miss what a node says: it does not hear the node, or lacks it.
-    pub(crate) fn may_miss(&self, node: NodeId) -> bool {
-        self.misses.contains(&node) || self.progress.lacks_node(node)
+    /// Whether this node should relay the changes of `node` to the member, because the member does not receive them
+    /// directly.
+    pub(crate) fn needs_relay_of(&self, node: NodeId) -> bool {
+        self.reports_silent.contains(&node) || self.progress.requests_relay_of(node)
     }
 
-    /// Whether it may have clients that this node has not heard of. After a silence of `patience` they do not count any more.
-    fn may_have_news(&self, now: Tick, patience: Millis) -> bool {
-        let is_behind = self.missed_since.map_or(self.stale_since.is_some(), |since| now.since(since) < patience);
-        self.peer.phase == Phase::Serving && is_behind
-    }
-
-    /// Acknowledges a message with states, as soon as there is a stream to the member.
+    /// Queues the acknowledgement of the member's sync message `number`, to be sent once there is a stream to it. If
+    /// the queue is full, the oldest one is dropped.
     pub(crate) fn acknowledge(&mut self, number: u64) {
         // It has no more than so many in flight, and has given up older ones.
         if self.owed_acks.len() == limits::SYNCS_IN_FLIGHT {
@@ -121,15 +144,18 @@ impl Member {
         self.owed_acks.push(number);
     }
 
-    /// Sets how it is shown. Says whether it was down and is not any more.
-    pub(super) fn show(&mut self, state: MemberState, phase: Phase) -> Option<Transition> {
+    /// Sets the state and the phase that readers will see. Returns [`Transition::Returned`] if the member is no longer
+    /// down.
+    pub(super) fn set_status(&mut self, state: MemberState, phase: Phase) -> Option<Transition> {
         let returned = self.peer.state == MemberState::Down && state != MemberState::Down;
-        (self.peer.state, self.peer.phase) = (state, phase);
+        self.peer.state = state;
+        self.peer.phase = phase;
         self.peer.incarnation.filter(|_| returned).map(Transition::Returned)
     }
 
+    /// The earliest time at which the member becomes suspect or down, or must be sent something.
     fn next_due(&self, settings: &MemberSettings) -> Option<Tick> {
-        let silence = match self.missed_since {
+        let silence = match self.silent_since {
             _ if self.peer.state == MemberState::Down => None,
             Some(since) => Some(since + ALONE_MILLIS),
             None => self.heard.map(|at| at + settings.suspect),
@@ -139,18 +165,18 @@ impl Member {
     }
 }
 
-/// The other members.
+/// All other members: the failure detector, and the replication progress of each.
 #[derive(Debug)]
 pub(crate) struct Members {
     settings: MemberSettings,
     cluster: Arc<Cluster>,
-    /// Whether this node loads, serves or leaves. Readers see it after [`Members::publish`], as all else.
+    /// Whether this node loads, serves or leaves. Readers see a change after [`Members::publish`].
     pub phase: Phase,
     /// The clock that this node shares with them.
     pub clock: SteadyClock,
     /// The members, in the order in which this node was told of them.
     pub all: Vec<Member>,
-    /// What happened since `distro` last took it.
+    /// The changes of liveness that Distro has not applied yet.
     pub(crate) transitions: Vec<Transition>,
     /// Messages to new members have numbers above this one. A new member may have been one before, and a late answer to an old
     /// message must not count for a new one.
@@ -158,7 +184,8 @@ pub(crate) struct Members {
 }
 
 impl Members {
-    /// A node alone serves at once. One of several, or one that `joins` a cluster, first learns what the others know.
+    /// The members at the start of a node. A single node serves at once. A node that has `peers` or `joins` a cluster
+    /// begins by loading.
     pub(crate) fn new(
         settings: MemberSettings,
         this: Incarnation,
@@ -171,37 +198,47 @@ impl Members {
         let clock = SteadyClock::proposed(this.since);
         let mut members =
             Self { settings, cluster, phase, clock, all: Vec::new(), transitions: Vec::new(), last_number: 0 };
-        peers.iter().cloned().for_each(|address| members.add(address));
+        for address in peers.iter().cloned() {
+            members.add(address);
+        }
         members.publish();
         members
     }
 
+    /// Appends a member of which only the address is known. Does not check for duplicates, or publish the change.
     fn add(&mut self, address: CompactString) {
         let progress = Progress::new(self.settings.sync_window, self.last_number);
         self.all.push(Member { peer: Peer::unheard(address), progress, ..Member::default() });
     }
 
-    /// Makes those at these addresses the other members. The address of this node may be among them. `time` is hybrid time.
+    /// Replaces the list of members. `addresses` may include this node. A removed member counts as dead, and its recent
+    /// changes are relayed to the others. `time` is hybrid time.
     pub(crate) fn set(&mut self, addresses: Vec<CompactString>, time: Millis) {
         let mut addresses: BTreeSet<CompactString> = addresses.into_iter().collect();
         addresses.remove(&self.cluster.address);
-        let removed: Vec<Member> = self.all.extract_if(.., |member| !addresses.remove(&member.peer.told)).collect();
+        let removed: Vec<Member> =
+            self.all.extract_if(.., |member| !addresses.remove(&member.peer.listed_address)).collect();
         for member in removed {
             self.last_number = self.last_number.max(member.progress.highest_number() + 1);
-            let Some(life) = member.peer.incarnation else { continue };
-            self.transitions.push(Transition::Confirmed(life));
-            // It may have told this node what it did not come to tell others.
-            self.all.iter_mut().for_each(|other| other.progress.scan(Some(life.node), recent(time)));
+            let Some(incarnation) = member.peer.incarnation else { continue };
+            self.transitions.push(Transition::Confirmed(incarnation));
+            // Its last changes may have reached only this node.
+            for other in &mut self.all {
+                other.progress.scan(Some(incarnation.node), recent(time));
+            }
         }
-        addresses.into_iter().for_each(|address| self.add(address));
+        for address in addresses {
+            self.add(address);
+        }
     }
 
-    /// Whether there never was another member, who could come back with old copies.
+    /// Whether this node has never had another member since its start. Then nobody has replicas, and it needs no
+    /// tombstones.
     pub(crate) fn is_alone(&self) -> bool {
         self.all.is_empty() && self.last_number == 0
     }
 
-    /// The members as readers see them.
+    /// The view of the cluster that readers see, as of the last [`Members::publish`].
     pub(crate) fn cluster(&self) -> &Arc<Cluster> {
         &self.cluster
     }
@@ -209,50 +246,56 @@ impl Members {
     /// Whether a client that lost `owner` may have registered at a member, and this node could not hear of it yet. Members that
     /// have been suspect for longer than the `lease` of the client do not count.
     pub(crate) fn may_have_successor(&self, now: Tick, owner: Incarnation, lease: Millis) -> bool {
-        let mut others = self.all.iter().filter(|member| member.peer.incarnation != Some(owner));
-        others.any(|member| member.may_have_news(now, self.settings.suspect.saturating_add(lease)))
+        let others = self.all.iter().filter(|member| member.peer.incarnation != Some(owner));
+        others.filter(|member| member.peer.phase == Phase::Serving).any(|member| match member.contact() {
+            Contact::Silent(since) => now.since(since) < self.settings.suspect.saturating_add(lease),
+            Contact::Resyncing => true,
+            Contact::Unknown | Contact::Current => false,
+        })
     }
 
-    /// Whether this node is in touch with all members, so that it follows their clocks.
-    pub(crate) fn hears_all(&self) -> bool {
-        self.all.iter().all(Member::is_in_touch)
+    /// Whether the contact with all members is [`Contact::Current`]. Then this node has their changes and follows their
+    /// clocks.
+    pub(crate) fn are_all_current(&self) -> bool {
+        self.all.iter().all(|member| member.contact() == Contact::Current)
     }
 
     /// Whether a member that served neither answers nor refuses connections. Requests of clients may be waiting there.
     pub(crate) fn has_silent_member(&self) -> bool {
         self.all.iter().any(|member| {
-            member.missed_since.is_some()
+            member.contact().is_silent()
                 && member.peer.phase == Phase::Serving
                 && member.progress.link != StreamState::Refused
         })
     }
 
-    /// Whether all members serve and hear each other.
-    pub(crate) fn is_whole(&self) -> bool {
-        let is_well = |member: &Member| member.peer.phase == Phase::Serving && member.misses.is_empty();
-        self.hears_all() && self.all.iter().all(|member| is_well(member) && !member.is_deaf)
+    /// Whether all members serve, and each receives the messages of all others.
+    pub(crate) fn is_fully_connected(&self) -> bool {
+        let is_well = |member: &Member| member.peer.phase == Phase::Serving && member.reports_silent.is_empty();
+        self.are_all_current() && self.all.iter().all(|member| is_well(member) && !member.suspects_this_node)
     }
 
-    /// The incarnations of members that may have died, as far as this node knows.
-    pub(crate) fn out_of_touch(&self) -> impl Iterator<Item = Incarnation> {
-        self.all.iter().filter(|member| !member.is_in_touch()).filter_map(|member| member.peer.incarnation)
+    /// Whether messages of an incarnation arrive here, and whether its replicas may be outdated. None if it is not the
+    /// current incarnation of another member.
+    pub(crate) fn contact(&self, incarnation: Incarnation) -> Option<Contact> {
+        self.all.iter().find(|member| member.peer.incarnation == Some(incarnation)).map(Member::contact)
     }
 
-    /// The lives of members that this node does not hear. Others may still hear them.
-    pub(crate) fn missed(&self) -> impl Iterator<Item = Incarnation> {
-        self.all.iter().filter(|member| member.missed_since.is_some()).filter_map(|member| member.peer.incarnation)
-    }
-
-    /// The lives of members that tell a starting node of their clients themselves. If this node was away, a missing stream
-    /// says nothing of a member, and the copies here may be outdated.
-    pub(crate) fn reachable(&self) -> Vec<Incarnation> {
-        let was_away = |member: &Member| member.is_deaf || member.stale_since.is_some();
-        let up =
-            self.all.iter().filter(|member| member.is_heard() && (member.progress.is_linked() || was_away(member)));
+    /// The incarnations that can be expected to send their publications to a starting node themselves, so that this
+    /// node need not relay them.
+    ///
+    /// If this node was itself cut off or paused, a missing stream says nothing about the member, and the replicas here
+    /// may be outdated.
+    pub(crate) fn direct_senders(&self) -> Vec<Incarnation> {
+        let was_away = |member: &Member| member.suspects_this_node || member.contact() == Contact::Resyncing;
+        let up = self
+            .all
+            .iter()
+            .filter(|member| member.contact().is_receiving() && (member.progress.is_linked() || was_away(member)));
         up.filter(|member| member.peer.phase != Phase::Leaving).filter_map(|member| member.peer.incarnation).collect()
     }
 
-    /// Shows readers the members as they are now. Returns what they saw before, if that was different.
+    /// Replaces the [`Cluster`] view if anything has changed. Returns the previous view in that case.
     pub(crate) fn publish(&mut self) -> Option<Arc<Cluster>> {
         let peers = || self.all.iter().map(|member| &member.peer);
         if self.phase == self.cluster.phase && peers().eq(&self.cluster.peers) {
@@ -264,22 +307,24 @@ impl Members {
         Some(std::mem::replace(&mut self.cluster, Arc::new(cluster)))
     }
 
-    /// The member that is this node.
+    /// The member with this node id.
     pub(crate) fn get_mut(&mut self, node: NodeId) -> Option<&mut Member> {
         self.all.iter_mut().find(|member| member.peer.id() == Some(node))
     }
 
-    /// Where the member is that says it is `from` at `address`. None if it is no member, or says so in an earlier life.
+    /// The index of the member that identifies itself as `from` at `address`. None if the sender is no member, has the
+    /// id of this node, or is an earlier incarnation of a member.
     pub(super) fn find(&self, address: &str, from: Incarnation) -> Option<usize> {
         let known = self.all.iter().position(|member| member.peer.id() == Some(from.node));
-        let index = known.or_else(|| self.all.iter().position(|member| member.peer.told == address))?;
+        let index = known.or_else(|| self.all.iter().position(|member| member.peer.listed_address == address))?;
         let known = self.all[index].peer.incarnation;
         let is_earlier = known.is_some_and(|known| known.node == from.node && from.since < known.since);
         (from.node != self.cluster.this.node && !is_earlier).then_some(index)
     }
 
-    /// Notes that a member says who it is and where. Of a new life nothing is known yet. None as for those who are no members.
-    pub(crate) fn meet(&mut self, address: &str, from: Incarnation) -> Option<&mut Member> {
+    /// Finds the member that identifies itself as `from` at `address`, and stores both. A new incarnation resets what
+    /// is known of the member. None if [`Self::find`] rejects the sender.
+    pub(crate) fn identify(&mut self, address: &str, from: Incarnation) -> Option<&mut Member> {
         let index = self.find(address, from)?;
         let is_taken = self.all.iter().any(|other| other.peer.address == address);
         let member = &mut self.all[index];
@@ -288,113 +333,129 @@ impl Members {
         }
         if member.peer.incarnation != Some(from) {
             self.transitions.extend(member.peer.incarnation.map(Transition::Replaced));
-            let (told, address) = (member.peer.told.clone(), member.peer.address.clone());
-            let peer = Peer { address, incarnation: Some(from), ..Peer::unheard(told) };
+            let listed_address = member.peer.listed_address.clone();
+            let address = member.peer.address.clone();
+            let peer = Peer { address, incarnation: Some(from), ..Peer::unheard(listed_address) };
             *member = Member { peer, progress: std::mem::take(&mut member.progress), ..Member::default() };
         }
         Some(member)
     }
 
-    /// Notes a sign of life, which may be a heartbeat. `time` is hybrid time.
-    pub(crate) fn hear(&mut self, now: Now, time: Millis, from: NodeId, heartbeat: Option<&Heartbeat>) {
+    /// Records that a message of a member has arrived, which ends its silence. A `heartbeat` also updates the steady
+    /// clock, the member's phase and its reports about other nodes. `time` is hybrid time.
+    pub(crate) fn record_message(&mut self, now: Now, time: Millis, from: NodeId, heartbeat: Option<&Heartbeat>) {
         if let Some(Heartbeat { steady, phase, .. }) = heartbeat {
             if self.phase != Phase::Loading {
                 self.clock.start_serving();
             }
             self.clock.merge(now.tick, *steady, *phase == Phase::Serving);
         }
-        let lacks = heartbeat.map(|heartbeat| self.look_up(&heartbeat.lacks));
+        let lacks = heartbeat.map(|heartbeat| self.known_incarnations(&heartbeat.lacks));
         let Some(member) = self.all.iter_mut().find(|member| member.peer.id() == Some(from)) else { return };
-        member.stale_since = member.stale_since.or(member.missed_since);
-        (member.heard, member.missed_since) = (Some(now.tick), None);
+        member.stale_since = member.stale_since.or(member.silent_since);
+        member.heard = Some(now.tick);
+        member.silent_since = None;
         let before = member.peer.phase;
         let mut phase = before;
         if let Some(heartbeat) = heartbeat {
             member
                 .backlog_until
                 .take_if(|resumed| heartbeat.steady + limits::STEADY_SKEW_MILLIS >= self.clock.at(*resumed));
-            let misses: BTreeSet<NodeId> = heartbeat.missed.iter().copied().collect();
-            for node in misses.difference(&member.misses) {
+            let reports_silent: BTreeSet<NodeId> = heartbeat.missed.iter().copied().collect();
+            for node in reports_silent.difference(&member.reports_silent) {
                 member.progress.scan(Some(*node), recent(time.saturating_sub(heartbeat.stale_for)));
             }
-            (member.misses, member.is_deaf) = (misses, heartbeat.regard != MemberState::Up);
+            member.reports_silent = reports_silent;
+            member.suspects_this_node = heartbeat.receiver_state != MemberState::Up;
             // A heartbeat may have been overtaken.
             phase = phase.max(heartbeat.phase);
             member.peer.skewed = now.wall.abs_diff(heartbeat.wall) > self.settings.skew;
             member.known = heartbeat.known.clone();
-            member.progress.set_lacks(now.tick, lacks.unwrap_or_default());
+            member.progress.set_relay_requests(now.tick, lacks.unwrap_or_default());
         }
-        // Nothing can be said to a member that does not hear this node.
-        let state = if member.is_deaf { MemberState::Suspect } else { MemberState::Up };
-        self.transitions.extend(member.show(state, phase));
+        // A member that does not receive this node's messages stays suspect, so that no writes are forwarded to it.
+        let state = if member.suspects_this_node { MemberState::Suspect } else { MemberState::Up };
+        self.transitions.extend(member.set_status(state, phase));
         if phase == Phase::Leaving && before != phase {
             self.transitions.extend(member.peer.incarnation.map(Transition::Leaving));
         }
-        self.hear_of(now.tick, heartbeat.map_or(&[], |heartbeat| &heartbeat.known));
+        self.apply_gossip(now.tick, heartbeat.map_or(&[], |heartbeat| &heartbeat.known));
     }
 
-    /// Marks silent members as suspect or down.
+    /// Marks members as suspect when they have been silent for too long. Marks them as down, and queues a
+    /// [`Transition`], when a majority finds them silent, or after [`ALONE_MILLIS`].
     pub(crate) fn poll(&mut self, now: Tick) {
-        // All of them before any is judged: a silent member has no vote.
+        // Find all silent members first, because their last reports must not count as votes.
         for member in &mut self.all {
             if let Some(at) = member.heard.filter(|at| now.since(*at) >= self.settings.suspect) {
-                member.missed_since.get_or_insert(at);
+                member.silent_since.get_or_insert(at);
             }
         }
         for index in 0..self.all.len() {
-            let most_miss = self.most_miss(&self.all[index]);
+            let is_silent_for_majority = self.is_silent_for_majority(&self.all[index]);
             let member = &mut self.all[index];
-            let Some(since) = member.missed_since.filter(|_| member.peer.state != MemberState::Down) else { continue };
-            if !most_miss && now.since(since) < ALONE_MILLIS {
+            let Some(since) = member.silent_since.filter(|_| member.peer.state != MemberState::Down) else { continue };
+            if !is_silent_for_majority && now.since(since) < ALONE_MILLIS {
                 member.peer.state = MemberState::Suspect;
                 continue;
             }
-            (member.peer.state, member.has_all) = (MemberState::Down, None);
-            let transition = if most_miss { Transition::Confirmed } else { Transition::GivenUp };
+            member.peer.state = MemberState::Down;
+            member.has_all = None;
+            let transition = if is_silent_for_majority { Transition::Confirmed } else { Transition::GivenUp };
             self.transitions.extend(member.peer.incarnation.map(transition));
         }
     }
 
-    /// Whether most members miss this one: this node does, and so do others that this node hears.
-    fn most_miss(&self, member: &Member) -> bool {
-        let misses =
-            |other: &&Member| other.is_heard() && member.peer.id().is_some_and(|id| other.misses.contains(&id));
+    /// Whether a majority of all nodes finds `member` silent. It counts this node, and the reports of members that are
+    /// not silent themselves.
+    fn is_silent_for_majority(&self, member: &Member) -> bool {
+        let reports_silent = |other: &&Member| {
+            other.contact().is_receiving() && member.peer.id().is_some_and(|id| other.reports_silent.contains(&id))
+        };
         let voters = self.all.len() + 1;
-        1 + self.all.iter().filter(misses).count() > voters / 2
+        1 + self.all.iter().filter(reports_silent).count() > voters / 2
     }
 
-    /// When there is something to do for a member.
+    /// The earliest time at which any member becomes suspect or down, or must be sent something.
     pub(crate) fn next_due(&self) -> Option<Tick> {
         self.all.iter().filter_map(|member| member.next_due(&self.settings)).min()
     }
 
-    /// When the next heartbeat is due.
+    /// When this node must next send a heartbeat. `None` if no stream to a member is open.
     pub(crate) fn next_heartbeat(&self) -> Option<Tick> {
         let linked = self.all.iter().filter(|member| member.progress.is_linked());
         linked.map(|member| member.progress.next_heartbeat).min()
     }
 
-    /// This node did not run for `by` milliseconds. What it missed meanwhile says nothing of others.
-    pub(crate) fn overslept(&mut self, now: Tick, by: Millis) {
+    /// Restarts the timeouts of all members after a pause of `by` milliseconds, and discards their outdated reports.
+    /// The members are [`Contact::Resyncing`] until their digests match.
+    pub(crate) fn resume_after_pause(&mut self, now: Tick, by: Millis) {
         for member in &mut self.all {
             member.stale_since = member.stale_since.or(member.heard);
-            (member.heard, member.missed_since) = (member.heard.map(|_| now), None);
-            member.misses.clear();
+            member.heard = member.heard.map(|_| now);
+            member.silent_since = None;
+            member.reports_silent.clear();
             member.backlog_until = Some(now);
-            member.progress.overslept(now, by);
+            member.progress.resume_after_pause(now, by);
         }
     }
 
-    /// The heartbeats and acknowledgements that are due, each with its receiver. `time` is hybrid time, and `status_digest` the digest
-    /// of what health checks found out.
-    pub(crate) fn signs_of_life(&mut self, now: Now, time: Millis, status_digest: u64) -> Vec<(NodeId, Message)> {
+    /// Takes the due heartbeats and the queued acknowledgements of all members with an open stream, each with its
+    /// receiver, and schedules the next heartbeats. `time` is hybrid time, and `status_digest` the digest of all health
+    /// statuses.
+    pub(crate) fn due_heartbeats_and_acks(
+        &mut self,
+        now: Now,
+        time: Millis,
+        status_digest: u64,
+    ) -> Vec<(NodeId, Message)> {
         let mut due = Vec::new();
         for index in 0..self.all.len() {
             let member = &mut self.all[index];
             let Some(to) = member.progress.receiver() else { continue };
             if member.progress.next_heartbeat <= now.tick {
                 member.progress.next_heartbeat = now.tick + self.settings.heartbeat;
-                due.push((to, Message::Heartbeat(self.heartbeat(&self.all[index], now, (time, status_digest)))));
+                due.push((to, Message::Heartbeat(self.heartbeat(&self.all[index], now, time, status_digest))));
             }
             // Behind the heartbeat: a starting node that hears this one must know whether it serves.
             due.extend(self.all[index].owed_acks.drain(..).map(|number| (to, Message::SyncTaken { number })));
@@ -402,53 +463,65 @@ impl Members {
         due
     }
 
-    /// What this node tells a member of itself and of others.
-    pub(super) fn heartbeat(&self, to: &Member, now: Now, (time, status_digest): (Millis, u64)) -> Heartbeat {
-        let regard = match to.peer.state {
+    /// Builds the heartbeat for one member: this node's clocks and phase, and its view of the other members.
+    pub(super) fn heartbeat(&self, to: &Member, now: Now, time: Millis, status_digest: u64) -> Heartbeat {
+        let receiver_state = match to.peer.state {
             MemberState::Down => MemberState::Down,
-            _ if to.is_heard() => MemberState::Up,
+            _ if to.contact().is_receiving() => MemberState::Up,
             _ => MemberState::Suspect,
         };
-        let stale_since = self.all.iter().filter_map(|member| member.missed_since.and(member.stale_since));
+        let silent = self.all.iter().filter(|member| member.contact().is_silent());
+        let stale_since = silent.clone().filter_map(|member| member.stale_since).min();
         Heartbeat {
             time,
             steady: self.clock.at(now.tick),
             wall: now.wall,
             phase: self.phase,
-            missed: self.missed().map(|life| life.node).collect(),
-            stale_for: stale_since.min().map_or(0, |since| now.tick.since(since)),
-            regard,
-            lacks: self.lacks(),
+            missed: silent.filter_map(|member| member.peer.id()).collect(),
+            stale_for: stale_since.map_or(0, |since| now.tick.since(since)),
+            receiver_state,
+            lacks: self.relay_requests(),
             known: self.gossip_for(to),
             status_digest,
         }
     }
 
-    /// Something changed that all members should hear soon.
+    /// Makes the heartbeats to all members due at once, to spread a change without delay.
     pub(crate) fn hurry_heartbeats(&mut self, now: Tick) {
-        self.all.iter_mut().for_each(|member| member.progress.next_heartbeat = member.progress.next_heartbeat.min(now));
+        for member in &mut self.all {
+            member.progress.next_heartbeat = member.progress.next_heartbeat.min(now);
+        }
     }
 
-    /// The state of a record changed, which all members must learn.
-    pub(crate) fn mark(&mut self, now: Tick, record: RecordNo) {
-        self.all.iter_mut().for_each(|member| member.progress.mark(now, record));
+    /// Schedules a sync task for a record, for each member.
+    pub(crate) fn schedule_sync(&mut self, now: Tick, record: RecordNo) {
+        for member in &mut self.all {
+            member.progress.schedule_sync(now, record);
+        }
     }
 
-    /// Nobody must learn of a record any more.
-    pub(crate) fn forget(&mut self, record: RecordNo) {
-        self.all.iter_mut().for_each(|member| member.progress.forget(record));
+    /// Cancels the sync tasks of a record for all members.
+    pub(crate) fn cancel_sync(&mut self, record: RecordNo) {
+        for member in &mut self.all {
+            member.progress.cancel_sync(record);
+        }
     }
 
-    /// Whether all members that can be reached know all clients of this node, and that it leaves.
-    pub(crate) fn let_go(&self) -> bool {
-        self.all.iter().filter(|member| member.progress.is_linked()).all(|member| member.progress.lets_go())
+    /// Whether this node may stop: all connected members have acknowledged its publications, and know that it leaves.
+    pub(crate) fn have_acknowledged_leave(&self) -> bool {
+        self.all
+            .iter()
+            .filter(|member| member.progress.is_linked())
+            .all(|member| member.progress.has_acknowledged_leave())
     }
 
-    /// Panics when two members can be taken for one, or one for this node.
+    /// Panics if two members share an id or an address, if one has this node's id, or if its progress is inconsistent.
     pub(crate) fn assert_invariants(&self) {
         for (index, Member { peer, progress, .. }) in self.all.iter().enumerate() {
-            let is_other =
-                |other: &Member| other.peer.told != peer.told && (other.peer.id() != peer.id() || peer.id().is_none());
+            let is_other = |other: &Member| {
+                other.peer.listed_address != peer.listed_address
+                    && (other.peer.id() != peer.id() || peer.id().is_none())
+            };
             assert!(self.all[..index].iter().all(is_other), "{peer:?} is one member");
             assert_ne!(peer.id(), Some(self.cluster.this.node), "{peer:?} is another node");
             progress.assert_invariants();
@@ -456,7 +529,8 @@ impl Members {
     }
 }
 
-/// What changed since then may not have reached a member that lost sight of the owner.
+/// The time from which changes are relayed to a member that lost contact with their owner at `time`. It is a little
+/// earlier, because the last messages may be lost.
 fn recent(time: Millis) -> HybridTime {
     HybridTime::at(time.saturating_sub(limits::RECENT_MILLIS))
 }

@@ -49,10 +49,10 @@ impl Watch {
         std::mem::take(&mut self.members.transitions)
     }
 
-    fn meet(&mut self, address: &str, from: Incarnation) -> Option<usize> {
-        let told = self.members.meet(address, from)?.peer.told.clone();
+    fn identify(&mut self, address: &str, from: Incarnation) -> Option<usize> {
+        let told = self.members.identify(address, from)?.peer.listed_address.clone();
         self.members.publish();
-        self.members.all.iter().position(|member| member.peer.told == told)
+        self.members.all.iter().position(|member| member.peer.listed_address == told)
     }
 
     /// A heartbeat of the first life of a member.
@@ -60,7 +60,7 @@ impl Watch {
         self.beat_with(index, missed, MemberState::Up, Phase::Serving);
     }
 
-    fn beat_with(&mut self, index: usize, missed: &[u128], regard: MemberState, phase: Phase) {
+    fn beat_with(&mut self, index: usize, missed: &[u128], receiver_state: MemberState, phase: Phase) {
         let missed = missed.iter().map(|node| NodeId(*node)).collect();
         let heartbeat = Heartbeat {
             time: 0,
@@ -68,20 +68,20 @@ impl Watch {
             wall: 0,
             phase,
             missed,
-            regard,
+            receiver_state,
             lacks: Vec::new(),
             known: Vec::new(),
             status_digest: 0,
             stale_for: 0,
         };
-        self.meet(&address(index), life(index as u128, 1));
+        self.identify(&address(index), life(index as u128, 1));
         self.hear(index, Some(&heartbeat));
         self.poll();
     }
 
     fn hear(&mut self, index: usize, heartbeat: Option<&Heartbeat>) {
         let from = self.members.cluster().peers[index].id().expect("was met");
-        self.members.hear(Now { tick: self.now, wall: self.wall }, 0, from, heartbeat);
+        self.members.record_message(Now { tick: self.now, wall: self.wall }, 0, from, heartbeat);
         self.members.publish();
     }
 
@@ -108,7 +108,7 @@ impl Watch {
 
     /// What the first member is told.
     fn heartbeat(&self) -> Heartbeat {
-        self.members.heartbeat(self.members.all.first().expect("a member"), Now { tick: Tick(0), wall: 0 }, (0, 0))
+        self.members.heartbeat(self.members.all.first().expect("a member"), Now { tick: Tick(0), wall: 0 }, 0, 0)
     }
 
     fn missed(&self) -> Vec<u128> {
@@ -121,7 +121,7 @@ fn nobody_is_up_before_it_is_heard() {
     let mut watch = Watch::new(2);
     watch.pass(10 * MINUTE, &[], &[]);
     assert_eq!((watch.state(0), watch.taken()), (MemberState::Down, vec![]));
-    watch.meet("n0:8848", life(0, 1));
+    watch.identify("n0:8848", life(0, 1));
     assert_eq!((watch.state(0), watch.taken()), (MemberState::Down, vec![]), "who was met was not heard yet");
     watch.beat(0, &[]);
     assert_eq!((watch.state(0), watch.taken()), (MemberState::Up, vec![Transition::Returned(life(0, 1))]));
@@ -140,7 +140,7 @@ fn silence_makes_suspect_and_a_word_ends_that() {
     assert_eq!((watch.state(0), watch.missed()), (MemberState::Up, vec![]));
     watch.pass(10, &[1], &[]);
     assert_eq!((watch.state(0), watch.missed()), (MemberState::Suspect, vec![0]));
-    assert_eq!(watch.heartbeat().regard, MemberState::Suspect, "it is told so");
+    assert_eq!(watch.heartbeat().receiver_state, MemberState::Suspect, "it is told so");
     watch.hear(0, None);
     assert_eq!((watch.state(0), watch.missed()), (MemberState::Up, vec![]), "any message is a sign of life");
     assert_eq!(watch.taken(), [], "nothing became of it");
@@ -148,16 +148,16 @@ fn silence_makes_suspect_and_a_word_ends_that() {
 
 #[test]
 fn who_does_not_hear_this_node_is_suspect_and_never_down_by_that() {
-    for regard in [MemberState::Suspect, MemberState::Down] {
+    for receiver_state in [MemberState::Suspect, MemberState::Down] {
         let mut watch = Watch::up(2);
         for _ in 0..1_000 {
             watch.now = watch.now + SETTINGS.heartbeat;
-            watch.beat_with(0, &[], regard, Phase::Serving);
+            watch.beat_with(0, &[], receiver_state, Phase::Serving);
             watch.beat(1, &[0]);
             assert_eq!(watch.state(0), MemberState::Suspect);
         }
         assert_eq!(watch.taken(), [], "another misses it, this node does not");
-        assert_eq!(watch.heartbeat().regard, MemberState::Up, "or both would wait for the other for ever");
+        assert_eq!(watch.heartbeat().receiver_state, MemberState::Up, "or both would wait for the other for ever");
         watch.beat(0, &[]);
         assert_eq!((watch.state(0), watch.taken()), (MemberState::Up, vec![]));
     }
@@ -172,7 +172,7 @@ fn a_death_is_confirmed_by_most_within_five_seconds() {
     watch.pass(SETTINGS.heartbeat, &[1], &[0]);
     assert_eq!((watch.state(0), watch.taken()), (MemberState::Down, vec![Transition::Confirmed(life(0, 1))]));
     assert!(watch.now.since(died) <= 5_000);
-    assert_eq!(watch.heartbeat().regard, MemberState::Down);
+    assert_eq!(watch.heartbeat().receiver_state, MemberState::Down);
     watch.pass(10 * MINUTE, &[1], &[0]);
     assert_eq!(watch.taken(), [], "once");
     watch.beat(0, &[]);
@@ -225,35 +225,35 @@ fn a_node_alone_gives_up_after_three_minutes() {
 }
 
 #[test]
-fn a_new_life_takes_the_place_of_the_old_one() {
+fn a_new_incarnation_takes_the_place_of_the_old_one() {
     let mut watch = Watch::up(2);
-    assert_eq!(watch.meet("n0:8848", life(0, 2)), Some(0));
+    assert_eq!(watch.identify("n0:8848", life(0, 2)), Some(0));
     assert_eq!(watch.taken(), [Transition::Replaced(life(0, 1))]);
     assert_eq!(watch.state(0), MemberState::Down);
     assert_eq!(watch.members.cluster().peers[0].phase, Phase::Loading, "it says itself when it serves");
     watch.hear(0, None);
     assert_eq!(watch.taken(), [Transition::Returned(life(0, 2))]);
 
-    assert_eq!(watch.meet("n0:8848", life(0, 1)), None, "an older life is nobody");
+    assert_eq!(watch.identify("n0:8848", life(0, 1)), None, "an older life is nobody");
     assert_eq!(watch.members.cluster().peers[0].incarnation, Some(life(0, 2)));
 }
 
 #[test]
 fn an_address_may_change_and_may_come_to_be_anothers() {
     let mut watch = Watch::up(2);
-    assert_eq!(watch.meet("moved:8848", life(0, 1)), Some(0), "known by its id");
+    assert_eq!(watch.identify("moved:8848", life(0, 1)), Some(0), "known by its id");
     let peer = &watch.members.cluster().peers[0];
     assert_eq!((peer.address.as_str(), peer.state), ("moved:8848", MemberState::Up));
     assert_eq!(watch.taken(), []);
-    assert_eq!(watch.meet("n1:8848", life(0, 1)), Some(0), "two may say the same for a while");
+    assert_eq!(watch.identify("n1:8848", life(0, 1)), Some(0), "two may say the same for a while");
     assert_eq!(watch.members.cluster().peers[0].address, "moved:8848", "and one is at each address");
 
-    assert_eq!(watch.meet("n1:8848", life(7, 1)), Some(1), "another node where one was");
+    assert_eq!(watch.identify("n1:8848", life(7, 1)), Some(1), "another node where one was");
     assert_eq!(watch.taken(), [Transition::Replaced(life(1, 1))]);
     assert_eq!(watch.members.cluster().peers[1].id(), Some(NodeId(7)));
 
-    assert_eq!(watch.meet("elsewhere:8848", life(8, 1)), None, "neither address nor id is known");
-    assert_eq!(watch.meet("n1:8848", life(100, 9)), None, "this node is no other");
+    assert_eq!(watch.identify("elsewhere:8848", life(8, 1)), None, "neither address nor id is known");
+    assert_eq!(watch.identify("n1:8848", life(100, 9)), None, "this node is no other");
 }
 
 #[test]
@@ -276,7 +276,7 @@ fn a_node_that_slept_holds_it_against_nobody() {
     watch.beat(0, &[]);
     watch.taken();
     watch.now = watch.now + 10 * ALONE_MILLIS;
-    watch.members.overslept(watch.now, 10 * ALONE_MILLIS);
+    watch.members.resume_after_pause(watch.now, 10 * ALONE_MILLIS);
     watch.poll();
     assert_eq!((watch.state(0), watch.state(1), watch.taken()), (MemberState::Up, MemberState::Up, vec![]));
     watch.pass(ALONE_MILLIS - 10, &[], &[]);
@@ -294,7 +294,7 @@ fn a_clock_ahead_is_a_mark_that_goes_with_the_life() {
     watch.wall = SETTINGS.skew + 1;
     watch.beat(0, &[]);
     assert!(watch.members.cluster().peers[0].skewed);
-    watch.meet("n0:8848", life(0, 2));
+    watch.identify("n0:8848", life(0, 2));
     assert!(!watch.members.cluster().peers[0].skewed);
 }
 
@@ -304,20 +304,21 @@ const GRAIN: Millis = 50;
 #[derive(Clone, Debug)]
 enum Step {
     Pass(Millis),
-    Beat { index: usize, missed: Vec<u128>, regard: MemberState, phase: Phase },
+    Beat { index: usize, missed: Vec<u128>, receiver_state: MemberState, phase: Phase },
     Word(usize),
     Meet { index: usize, since: Millis },
     Overslept,
 }
 
 fn steps() -> impl Strategy<Value = Vec<Step>> {
-    let regard = prop_oneof![4 => Just(MemberState::Up), 1 => Just(MemberState::Suspect), 1 => Just(MemberState::Down)];
+    let receiver_state =
+        prop_oneof![4 => Just(MemberState::Up), 1 => Just(MemberState::Suspect), 1 => Just(MemberState::Down)];
     let phase = prop_oneof![4 => Just(Phase::Serving), 1 => Just(Phase::Loading), 1 => Just(Phase::Leaving)];
-    let beat = (0..3usize, prop::collection::vec(0..3u128, 0..3), regard, phase);
+    let beat = (0..3usize, prop::collection::vec(0..3u128, 0..3), receiver_state, phase);
     let step = prop_oneof![
         4 => (1..14u64).prop_map(|fifty| Step::Pass(fifty * GRAIN)),
         1 => (1..4_000u64).prop_map(|fifty| Step::Pass(fifty * GRAIN)),
-        6 => beat.prop_map(|(index, missed, regard, phase)| Step::Beat { index, missed, regard, phase }),
+        6 => beat.prop_map(|(index, missed, receiver_state, phase)| Step::Beat { index, missed, receiver_state, phase }),
         1 => (0..3usize).prop_map(Step::Word),
         1 => (0..3usize, 1..4u64).prop_map(|(index, since)| Step::Meet { index, since }),
         1 => Just(Step::Overslept),
@@ -370,7 +371,7 @@ impl Lived {
     fn step(&mut self, step: &Step, each: Option<Millis>) {
         match step {
             Step::Pass(millis) => self.pass(*millis, each),
-            Step::Beat { index, missed, regard, phase } => {
+            Step::Beat { index, missed, receiver_state, phase } => {
                 let known = self.watch.members.cluster().peers[*index].incarnation;
                 let missed = missed.iter().map(|node| NodeId(*node)).collect();
                 let heartbeat = Heartbeat {
@@ -379,13 +380,13 @@ impl Lived {
                     wall: 0,
                     phase: *phase,
                     missed,
-                    regard: *regard,
+                    receiver_state: *receiver_state,
                     lacks: Vec::new(),
                     known: Vec::new(),
                     status_digest: 0,
                     stale_for: 0,
                 };
-                self.watch.meet(&address(*index), known.unwrap_or(life(*index as u128, 1)));
+                self.watch.identify(&address(*index), known.unwrap_or(life(*index as u128, 1)));
                 self.watch.hear(*index, Some(&heartbeat));
                 self.watch.poll();
             }
@@ -396,9 +397,9 @@ impl Lived {
                 }
             }
             Step::Meet { index, since } => {
-                self.watch.meet(&address(*index), life(*index as u128, *since));
+                self.watch.identify(&address(*index), life(*index as u128, *since));
             }
-            Step::Overslept => self.watch.members.overslept(self.watch.now, 0),
+            Step::Overslept => self.watch.members.resume_after_pause(self.watch.now, 0),
         }
         self.note();
     }

@@ -2,8 +2,12 @@
 //!
 //! [`Member`] has the liveness and the replication progress of one other member. [`Cluster`] is the view for readers.
 //!
-//! A member is suspect when it is silent, or does not hear this node. It is down when a majority misses it, or when this node
-//! alone missed it for `ALONE_MILLIS`. A pause of this node does not count as silence. This module sends nothing.
+//! Four named states say whether a member is there, and all other questions are derived from them. `Contact` is what
+//! this node receives from the member. `StreamState` is whether this node can send to it. `Phase` is what the member
+//! says of itself: loading, serving or leaving. `MemberState` is the verdict: up, suspect or down.
+//!
+//! A member is suspect when it is silent, or does not receive this node's messages. It is down when a majority finds it
+//! silent, or when it has been silent here for `ALONE_MILLIS`. A pause of this node does not count as silence.
 
 mod cluster;
 mod failure_detector;
@@ -14,5 +18,5 @@ mod gossip;
 pub use cluster::{Cluster, Peer};
 #[cfg(test)]
 pub(crate) use failure_detector::ALONE_MILLIS;
+pub(crate) use failure_detector::{Contact, Members, Transition};
 pub use failure_detector::{Member, MemberSettings};
-pub(crate) use failure_detector::{Members, Transition};

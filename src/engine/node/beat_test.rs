@@ -446,7 +446,7 @@ impl Pair {
             Step::Jump(millis) => {
                 self.scene.jump(now + millis);
                 self.compare();
-                if self.scene.node.beats.overslept(self.scene.now.tick) {
+                if self.scene.node.pause.missed(self.scene.now.tick, self.scene.node.beats.next_due()).is_some() {
                     self.model.forgive(now + millis);
                 }
                 self.scene.poll();

@@ -12,7 +12,7 @@ use roster_wire::peer::{Message, Phase};
 use crate::{
     distro::{LeaseAction, StateComparison},
     membership::{Cluster, Member},
-    node::{MemberDetail, Node, NodeError, Output, Reply, Write, WriteOperation, loading::Loading},
+    node::{MemberDetail, Node, NodeError, Output, Reply, Write, WriteOperation},
 };
 
 impl Node {
@@ -21,13 +21,13 @@ impl Node {
         self.members.cluster()
     }
 
-    /// The list of members changed.
+    /// Applies a new list of members. For a joining node, this also starts the timeout of loading.
     pub(super) fn membership(&mut self, now: Now, addresses: Vec<CompactString>) {
-        self.wake(now);
+        self.detect_pause(now);
         self.members.set(addresses, self.time(now));
         // One voter less may make a majority.
         self.members.poll(now.tick);
-        self.follow_members(now);
+        self.apply_member_changes(now);
         // A node that joins a cluster waits for the others from when they let it in. It may be the only one that is left.
         if let Some(loading) = &mut self.loading {
             loading.until.get_or_insert(now.tick + self.loading_limit);
@@ -35,32 +35,33 @@ impl Node {
     }
 
     /// Passes membership transitions on to Distro, and publishes them to readers.
-    pub(super) fn follow_members(&mut self, now: Now) {
-        let Some(before) = self.distro.follow(now.tick, &self.registry, &mut self.members) else { return };
+    pub(super) fn apply_member_changes(&mut self, now: Now) {
+        let Some(before) = self.distro.apply_transitions(now.tick, &self.registry, &mut self.members) else { return };
         self.trace_leases(now);
-        self.probes.follow_members(now.tick, &before, self.members.cluster());
-        if !before.owns_alike(self.members.cluster()) || self.members.cluster().has_regained_member(&before) {
-            self.beats.doubt_all();
+        self.probes.apply_member_changes(now.tick, &before, self.members.cluster());
+        if !before.has_same_owners(self.members.cluster()) || self.members.cluster().has_regained_member(&before) {
+            self.beats.mark_all_stale();
         }
-        // Alone it took over all clients, although their heartbeats may have gone to the others.
+        // While this node was alone it took over all HTTP clients, although their heartbeats may have gone to the
+        // others.
         if before.peers.is_empty() && !self.members.is_alone() {
             self.beats.restart_timeouts(now.tick);
         }
     }
 
-    /// A stream to a member is open.
+    /// Handles a newly opened stream to a member, which starts or resumes the replication to it.
     pub(super) fn linked(&mut self, now: Now, address: &str, peer: Incarnation) {
-        let Some(member) = self.members.meet(address, peer) else { return };
+        let Some(member) = self.members.identify(address, peer) else { return };
         member.progress.linked(now.tick, peer);
         if self.registry.status_digest() != 0 {
             self.status_sync.member_connected(now.tick, peer.node);
         }
-        self.follow_members(now);
+        self.apply_member_changes(now);
     }
 
-    /// The stream to a member ended, or could not be opened.
+    /// Handles a stream to a member that ended or could not be opened. `refused` means that nobody listens there.
     pub(super) fn unlinked(&mut self, now: Now, address: &str, refused: bool) {
-        if let Some(member) = self.members.all.iter_mut().find(|member| member.peer.told == address) {
+        if let Some(member) = self.members.all.iter_mut().find(|member| member.peer.listed_address == address) {
             member.progress.unlinked(now.tick, refused);
             if self.loading.is_some() {
                 // The others must know whom this node lacks.
@@ -69,16 +70,17 @@ impl Node {
         }
     }
 
-    /// Handles a message from a member. Without a message, it only notes that the member is alive.
+    /// Handles a message from a member, and records that the member is alive. `None` means that only a part of a long
+    /// message has arrived. Ignores senders that are not members, and earlier incarnations.
     pub(super) fn receive_message(&mut self, now: Now, address: &str, from: Incarnation, message: Option<Message>) {
-        self.wake(now);
-        if self.members.meet(address, from).is_none() {
+        self.detect_pause(now);
+        if self.members.identify(address, from).is_none() {
             return;
         }
         let heartbeat = if let Some(Message::Heartbeat(heartbeat)) = &message { Some(heartbeat) } else { None };
-        self.members.hear(now, self.time(now), from.node, heartbeat);
+        self.members.record_message(now, self.time(now), from.node, heartbeat);
         self.members.poll(now.tick);
-        self.follow_members(now);
+        self.apply_member_changes(now);
         let Some(message) = message else { return };
         #[cfg(feature = "failpoints")]
         let Some(message) = with_failpoints(message) else { return };
@@ -90,13 +92,17 @@ impl Node {
                 self.status_sync.compare(now.tick, from.node, differs);
                 match heartbeat.phase {
                     Phase::Loading => {}
-                    Phase::Serving => self.distro.serves(from, heartbeat.steady),
+                    Phase::Serving => self.distro.record_serving(from, heartbeat.steady),
                     Phase::Leaving => self.queue_message(from.node, Message::LeaveTaken),
                 }
             }
             Message::Sync { number, states } => {
-                states.iter().for_each(|state| self.receive_state(now, from, state));
-                self.members.get_mut(from.node).into_iter().for_each(|member| member.acknowledge(number));
+                for state in &states {
+                    self.receive_state(now, from, state);
+                }
+                if let Some(member) = self.members.get_mut(from.node) {
+                    member.acknowledge(number);
+                }
             }
             Message::SyncTaken { number } => member.progress.acknowledged(now.tick, number),
             Message::Digest(digest) => {
@@ -110,14 +116,15 @@ impl Node {
                     self.queue_message(from.node, Message::Want { wanted: wanted.to_vec() });
                 }
             }
-            Message::Want { wanted } => self.distro.wanted(now.tick, &mut self.members, from.node, wanted),
+            Message::Want { wanted } => self.distro.send_requested(now.tick, &mut self.members, from.node, wanted),
             Message::ConnectionBroke(client) => self.connection_broke(now, &client, false),
             Message::LeaveTaken => member.progress.knows_leaving = true,
             Message::HealthStatuses(told) => self.receive_statuses(now, from.node, &told),
         }
     }
 
-    /// Follows the hybrid clock of a member, if it is ahead.
+    /// Advances the hybrid clock towards a member's `time`, if that is ahead. Queues [`Output::Ceiling`] if the ceiling
+    /// on disk holds the clock back.
     fn follow_clock(&mut self, now: Now, time: Millis) {
         let merge = self.adjust_clock(now, |clock| clock.merge(now, time, limits::FOLLOWED_MILLIS));
         if let ClockMerge::NeedsCeiling(ceiling) = merge {
@@ -125,13 +132,15 @@ impl Node {
         }
     }
 
-    /// A higher ceiling is on disk. If the clock is still behind, as after a pause, it asks for one that lets it catch up at once.
+    /// Lets the hybrid clock run up to a new ceiling, which is on disk now. If the clock is still behind, as after a
+    /// pause, asks for a higher ceiling.
     pub(super) fn ceiling_stored(&mut self, now: Now, ceiling: Millis) {
         self.adjust_clock(now, |clock| clock.raise_ceiling(ceiling));
         self.follow_clock(now, 0);
     }
 
-    /// Does what may let the hybrid clock jump. Most of a large jump comes only when the new ceiling is stored.
+    /// Runs `adjust` on the hybrid clock, and tells the push engine how far the clock jumped. Subscribers may have
+    /// ignored lists with the earlier timestamps.
     fn adjust_clock<T>(&mut self, now: Now, adjust: impl FnOnce(&mut HybridClock) -> T) -> T {
         let mut clock = self.clock.lock();
         let before = clock.now(now);
@@ -147,56 +156,18 @@ impl Node {
         }
     }
 
-    /// Takes a state from a member.
-    fn receive_state(&mut self, now: Now, from: Incarnation, state: &PublicationState) {
-        match self.distro.compare_state(state, state.owner == from, &self.registry) {
-            StateComparison::Newer if self.is_long_gone(now, from, state) || self.overrule(now, state) => {}
-            StateComparison::Newer => {
-                self.learn(now, state);
-                self.send_state(now.tick, &state.id, |member| member.may_miss(state.owner.node));
-            }
-            StateComparison::Older => {
-                let sender = self.members.get_mut(from.node);
-                sender.into_iter().for_each(|member| self.distro.correct(now.tick, member, &state.id));
-            }
-            StateComparison::Known if state.owner.node == from.node && state.lease.is_some() => {
-                self.distro.renew_lease(now.tick, state);
-            }
-            StateComparison::Known if self.is_replaced_elsewhere(state) => self.learn(now, state),
-            StateComparison::Ours | StateComparison::Known => {}
-        }
-    }
-
-    /// Whether a client has moved on from an owner that this node does not hear. Its death may not be confirmed here, so there is no
-    /// lease yet. If the owner returns, it corrects this.
-    fn is_replaced_elsewhere(&self, state: &PublicationState) -> bool {
-        state.is_replaced()
-            && self.distro.ended(&state.id).is_none()
-            && self.members.missed().any(|life| life == state.owner)
-    }
-
-    /// Whether a third node passes on a publication whose removal this node has forgotten: it is far older than the last
-    /// verification with its owner, and that did not find it. The third node may have been paused for so long.
-    fn is_long_gone(&mut self, now: Now, from: Incarnation, state: &PublicationState) -> bool {
-        if state.owner == from || self.distro.version(&state.id).is_some() {
-            return false;
-        }
-        let age = self.time(now).saturating_sub(state.version.heard.millis());
-        let owner = self.members.all.iter().find(|member| member.peer.incarnation == Some(state.owner));
-        owner.and_then(|owner| owner.has_all).is_some_and(|at| age > now.tick.since(at) + limits::TOMBSTONE_MILLIS)
-    }
-
-    /// Sends the state of a publication to some members, whoever owns it.
+    /// Schedules the state of a publication for the members that `to` selects, even if another node owns it.
     pub(super) fn send_state(&mut self, now: Tick, id: &PublicationId, to: impl Fn(&Member) -> bool) {
-        self.members
-            .all
-            .iter_mut()
-            .filter(|member| to(member))
-            .for_each(|member| self.distro.send_state(now, member, id));
+        for member in self.members.all.iter_mut().filter(|member| to(member)) {
+            self.distro.send_state(now, member, id);
+        }
     }
 
-    /// Does a write that had to wait. Its version has the time when it was received, so it loses against a write that another node
-    /// took meanwhile. It is refused if this node knows such a write, or if it has expired.
+    /// Applies a write that was delayed by forwarding. Its version gets the time at which the first node received it,
+    /// `valid.start`, so it loses against any later write.
+    ///
+    /// Fails with [`NodeError::Late`] after `valid.end` or, except for a heartbeat, if this node already knows a later
+    /// write.
     pub(super) fn forwarded(&mut self, now: Now, valid: Range<SteadyTime>, write: Write) -> Result<Reply, NodeError> {
         let steady = self.steady_time(now.tick);
         let id = PublicationId { client: write.client.clone(), service: Arc::new(write.service.clone()) };
@@ -211,7 +182,8 @@ impl Node {
         reply
     }
 
-    /// Takes the state that a forwarded write led to. Fails if this node has a newer one, which the other node did not know.
+    /// Applies the state with which the responsible node answered a forwarded write, so that the client can read its
+    /// write here. Fails with [`NodeError::Late`] if a write at another node has a newer version.
     pub(super) fn learned(&mut self, now: Now, state: &PublicationState) -> Result<(), NodeError> {
         // A later write at the same node may have overtaken the answer.
         let is_superseded = self.distro.version(&state.id).is_some_and(|known| known.node == state.version.node);
@@ -223,35 +195,38 @@ impl Node {
         Ok(())
     }
 
-    /// Begins to leave: from now on this node is responsible for nobody.
+    /// Begins a graceful shutdown: the other nodes take over this node's clients. [`Output::Left`] follows when they
+    /// have all its data.
     pub(super) fn leave(&mut self, now: Now) {
         self.members.phase = Phase::Leaving;
-        self.follow_members(now);
+        self.apply_member_changes(now);
         self.leaving = true;
     }
 
-    /// Does what is due among members.
-    pub(super) fn poll_cluster(&mut self, now: Now, out: &mut Vec<Output>) {
-        self.wake(now);
+    /// Runs the failure detector, loading, leases and takeovers, and appends the messages for members to `out`.
+    /// `elapsed` is the time since the last poll, without pauses.
+    pub(super) fn poll_cluster(&mut self, now: Now, elapsed: Millis, out: &mut Vec<Output>) {
         self.members.poll(now.tick);
-        self.follow_members(now);
-        self.end_loading(now);
+        self.apply_member_changes(now);
+        self.advance_loading(now, elapsed);
         if self.members.has_silent_member() {
             self.beats.hold(now.tick, self.distro.leases.heartbeat);
         }
-        let (clock, preservation, registry) = (&mut self.clock, &mut self.preservation, &self.registry);
-        let may_go = |(service, client)| {
+        let clock = &mut self.clock;
+        let preservation = &mut self.preservation;
+        let registry = &self.registry;
+        let may_remove = |(service, client)| {
             let count = registry.publisher(service, client).map_or(0, |publisher| publisher.instances().len());
             preservation.allows(now.tick, service, registry.direct_instances(service), count)
         };
         let this = self.members.cluster().this.node;
         // This node may not have heard the client that it takes over. If the client is silent, that shows soon.
-        let next = |before: Version| before.heard(clock.lock().give(now, before.heard), this);
-        let actions = self.distro.expire(now.tick, (registry, &mut self.members), may_go, next);
+        let next = |before: Version| before.heard(clock.lock().issue(now, before.heard), this);
+        let actions = self.distro.expire(now.tick, registry, &mut self.members, may_remove, next);
         self.trace_leases(now);
         for due in actions {
             match due {
-                LeaseAction::Gone(id, cause) => self.remove_copy(now, &id, cause),
+                LeaseAction::Gone(id, cause) => self.remove_replica(now, &id, cause),
                 LeaseAction::TakenOver(location) => self.watch(now.tick, location),
             }
         }
@@ -259,13 +234,15 @@ impl Node {
         self.send_messages(now, out);
     }
 
+    /// Appends all due messages for members to `out`: heartbeats, acknowledgements, health statuses, states and
+    /// digests, in this order.
     fn send_messages(&mut self, now: Now, out: &mut Vec<Output>) {
         let time = self.time(now);
-        let mut said = self.members.signs_of_life(now, time, self.registry.status_digest());
+        let mut messages = self.members.due_heartbeats_and_acks(now, time, self.registry.status_digest());
         if self.status_sync.next_due().is_some_and(|due| due <= now.tick) {
             let linked = self.members.all.iter().filter(|member| member.progress.is_linked());
             let linked: Vec<NodeId> = linked.filter_map(|member| member.peer.id()).collect();
-            self.status_sync.poll(now.tick, &self.registry, &linked, &mut said);
+            self.status_sync.poll(now.tick, &self.registry, &linked, &mut messages);
         }
         for Member { peer, progress, .. } in self.members.all.iter_mut().filter(|one| one.peer.phase == Phase::Loading)
         {
@@ -273,32 +250,33 @@ impl Node {
             progress.next_digest = progress.next_digest.max(held.unwrap_or_default());
         }
         let may_compare = self.has_replayed_journal();
-        let time = || self.clock.lock().give(now, HybridTime::default());
-        self.distro.poll(now.tick, (&self.registry, &mut self.members), may_compare, time, &mut said);
-        out.extend(said.into_iter().map(|(to, message)| Output::Peer { to, message }));
-        if self.leaving && self.members.let_go() {
+        let time = || self.clock.lock().issue(now, HybridTime::default());
+        self.distro.poll(now.tick, &self.registry, &mut self.members, may_compare, time, &mut messages);
+        out.extend(messages.into_iter().map(|(to, message)| Output::Peer { to, message }));
+        if self.leaving && self.members.have_acknowledged_leave() {
             self.leaving = false;
             out.push(Output::Left);
         }
     }
 
-    /// When there is something to do among members.
+    /// When [`Self::poll_cluster`] has something to do.
     pub(super) fn cluster_due(&self) -> Option<Tick> {
-        if !self.outputs.is_empty() || (self.leaving && self.members.let_go()) {
+        if !self.outputs.is_empty() || (self.leaving && self.members.have_acknowledged_leave()) {
             return Some(Tick(0));
         }
-        let look = self.distro.next_look(&self.members);
-        let loading = self.loading.as_ref().map(Loading::next_look);
-        [self.members.next_due(), self.distro.next_due(), look, loading, self.loading_due()].into_iter().flatten().min()
+        [self.members.next_due(), self.distro.next_due(), self.next_pause_check(), self.loading_due()]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
-    /// The members for operators.
+    /// The liveness and the replication progress of each member, for status pages.
     pub fn member_details(&self, now: Tick) -> Vec<MemberDetail> {
         let detail = |Member { peer, progress, heard, has_all, .. }: &Member| MemberDetail {
             peer: peer.clone(),
             linked: progress.is_linked(),
             heard: heard.map(|at| now.since(at)),
-            owns: peer.incarnation.map_or(0, |life| self.distro.owned_by(life)),
+            owns: peer.incarnation.map_or(0, |incarnation| self.distro.owned_by(incarnation)),
             behind: progress.behind(),
             verified: progress.verified.map(|at| now.since(at)),
             has_all: has_all.map(|at| now.since(at)),

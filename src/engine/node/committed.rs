@@ -3,11 +3,12 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use roster_model::{
-    Cause, CommittedChange, CommittedKey, CommittedValue, ConfigOperation, MetadataOperation, Now, PersistentOperation,
-    Proposal, RegistryError, SteadyTime, Switches,
+    Cause, ClusterVersion, CommittedChange, CommittedKey, CommittedValue, ConfigOperation, MetadataOperation, Now,
+    PersistentOperation, Proposal, RegistryError, SteadyTime, Switches,
 };
 
 use crate::{
+    acl::{AccessTarget, Protected},
     configs::ConfigChange,
     node::{Input, Node, NodeError, Output, Poll, Reply},
 };
@@ -57,14 +58,27 @@ impl Node {
         true
     }
 
-    /// Checks a proposal. If it registers an instance that needs a generated id, the instance gets it now.
+    /// Refuses a change that needs a higher cluster version, because a member with an older release could not decode
+    /// it.
+    pub(super) fn require_version(&self, needed: ClusterVersion) -> Result<(), RegistryError> {
+        if needed > self.cluster_version {
+            Err(RegistryError::NeedsUpgrade(needed, self.cluster_version))
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Checks a proposal against this node's data, limits and cluster version before it goes to Raft. Replies with the
+    /// proposal, completed with generated instance ids and the times of overrides, or with `None` if it would change
+    /// nothing.
     pub(super) fn validate(&mut self, now: Now, mut proposal: Box<Proposal>) -> Result<Reply, NodeError> {
         if let Proposal::Requested(by, change) = *proposal {
             let Reply::Validated(Some(change)) = self.validate(now, change)? else { return Ok(Reply::Validated(None)) };
             return Ok(Reply::Validated(Some(Box::new(Proposal::Requested(by, change)))));
         }
-        if proposal.since() > self.cluster_version {
-            return Err(RegistryError::NeedsUpgrade(proposal.since(), self.cluster_version).into());
+        self.require_version(proposal.since())?;
+        if let AccessTarget::Services(path) = proposal.target() {
+            self.require_version(ClusterVersion::of_service(&path.namespace, &path.group, &path.name))?;
         }
         match &*proposal {
             Proposal::Config(ConfigOperation::Publish { config, .. }) => self.reader.configs().check([&**config]),
@@ -84,12 +98,13 @@ impl Node {
         Ok(Reply::Validated(Some(proposal)))
     }
 
-    /// The overrides that have ended here but are still in the Raft group, with their times.
+    /// The operators' overrides that a deregistration has ended on this node, but whose removal Raft has not committed
+    /// yet. Each comes with the time at which it was set.
     pub fn ended_overrides(&self) -> &BTreeMap<CommittedKey, SteadyTime> {
         self.registry.ended_overrides()
     }
 
-    /// Changes switches on this node.
+    /// Applies `change` to this node's switches, and passes the result to the push engine and the probe scheduler.
     pub(super) fn switch(&mut self, change: impl FnOnce(&mut Switches)) {
         change(Arc::make_mut(&mut self.reader.switches.write()));
         let switches = self.reader.switches();
@@ -97,7 +112,8 @@ impl Node {
         self.probes.switch(&switches);
     }
 
-    /// Refuses requests for lists while this node may lack committed changes that decide them.
+    /// Refuses subscriptions and proposals while this node may lack committed changes, because it could answer from
+    /// outdated data.
     pub(super) fn check_recovered(&self, asked: &Input) -> Result<(), NodeError> {
         match asked {
             _ if !self.reader.is_recovering() => Ok(()),

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use proptest::prelude::*;
 use roster_model::{Attributes, ChangedBy, ClientId, CloseReason, Config, ConfigKey, ConfigOperation, Proposal};
+use roster_wire::ListenContext;
 
 use super::*;
 use crate::{
@@ -55,7 +56,11 @@ impl Scene {
 
     fn listen(&mut self, number: usize, config: usize) {
         self.handle(Input::Connect(client(number), Attributes::default()));
-        self.handle(Input::Listen { client: client(number), configs: vec![(key(config), "".into())] });
+        self.handle(Input::Listen {
+            client: client(number),
+            recipient: Default::default(),
+            configs: vec![ListenContext { key: key(config), namespace: "".into(), md5: "".into() }],
+        });
     }
 
     /// Sets another text, or removes the config.
@@ -97,8 +102,8 @@ fn a_change_is_pushed_at_once_with_the_namespace_as_the_client_wrote_it() {
     let mut scene = Scene::new();
     scene.handle(Input::Connect(client(0), Attributes::default()));
     for (config, namespace) in [(0, ""), (1, "public")] {
-        let configs = vec![(key(config), namespace.into())];
-        scene.handle(Input::Listen { client: client(0), configs });
+        let configs = vec![ListenContext { key: key(config), namespace: namespace.into(), md5: "".into() }];
+        scene.handle(Input::Listen { client: client(0), recipient: Default::default(), configs });
     }
     for (config, namespace) in [(0, ""), (1, "public")] {
         scene.change(config, false);

@@ -11,9 +11,10 @@ use crate::{
 };
 
 impl Node {
-    /// The connection of a client has ended.
+    /// Handles the end of a connection. Usually the client is removed or held at once. If a provider's connection broke
+    /// behind a proxy, the decision waits until it is known whether the proxy failed.
     pub(super) fn disconnect(&mut self, now: Now, id: &ClientId, reason: CloseReason) {
-        self.wake(now);
+        self.detect_pause(now);
         let Ok(client) = self.registry.connected(id) else { return };
         if reason != CloseReason::ProxiedTransportBroke || self.registry.next_published(client, None).is_none() {
             return self.remove_client(now, id, reason);
@@ -26,7 +27,8 @@ impl Node {
         self.connection_broke(now, id, true);
     }
 
-    /// A connection broke behind a proxy, at this node (`is_local`) or at another one.
+    /// Records a connection that broke behind a proxy, at this node (`is_local`) or at another one. If that shows that
+    /// the proxy has failed, its waiting local clients get a lease.
     pub(super) fn connection_broke(&mut self, now: Now, id: &ClientId, is_local: bool) {
         let Some(provider) = Provider::of(id, &self.registry) else { return };
         for client in self.proxy_outages.record(now.tick, id, provider, is_local) {
@@ -34,13 +36,15 @@ impl Node {
         }
     }
 
-    /// Removes clients behind a proxy that has not failed.
+    /// Removes the clients whose connections broke behind a proxy that turned out to be working. Such clients are dead.
     pub(super) fn remove_dead_proxied_clients(&mut self, now: Now) {
         for client in self.proxy_outages.pop_dead(now.tick) {
             self.remove_client(now, &client, CloseReason::TransportBroke);
         }
     }
 
+    /// Removes a disconnected client with its subscriptions. Its publications are removed too, unless [`Self::hold`]
+    /// gives them a lease.
     fn remove_client(&mut self, now: Now, id: &ClientId, reason: CloseReason) {
         let Ok(client) = self.registry.connected(id) else { return };
         self.names.forget(client);
@@ -50,13 +54,15 @@ impl Node {
         self.change(now, Cause::Closed(reason), |registry| disconnect(registry, id));
     }
 
-    /// Decides whether the publications of a client outlive its connection.
+    /// The lease for the publications of a disconnected client that is expected to reconnect. None if they must be
+    /// removed at once.
     fn hold(&self, now: Tick, client: ClientNo, reason: CloseReason) -> Option<ClientHold> {
         self.registry.next_published(client, None)?;
         if self.is_in_doubt(client) {
             return Some(self.hold_after_pause(client));
         }
-        let (leases, client) = (&self.distro.leases, self.registry.client(client));
+        let leases = &self.distro.leases;
+        let client = self.registry.client(client);
         let sdk = client.attributes().sdk();
         // SDKs open their next connection before they close the last one, and a silent client may have left long ago.
         let since = self.steady_time(client.since.max(Tick(now.0.saturating_sub(leases.node.of(sdk)))));
@@ -64,7 +70,8 @@ impl Node {
         (reason.expects_reconnect() || self.members.phase == Phase::Leaving).then_some(hold)
     }
 
-    /// Begins the leases of a held client, which has only publications left. If this node leaves, the others have begun them.
+    /// Starts the leases of a held client, once the registry has removed its subscriptions. A leaving node skips this,
+    /// because the other nodes have started the leases themselves.
     pub(super) fn detach(&mut self, client: ClientNo) {
         if let Some(hold) = self.holds.remove(&client)
             && self.members.phase != Phase::Leaving
@@ -73,10 +80,12 @@ impl Node {
         }
     }
 
-    /// Ends the lease of an instance that a client deregisters before it has registered it again.
+    /// Handles the deregistration of an instance that the client's current connection does not publish: removes the
+    /// publication with that address that is still held from the client's earlier connection, if there is one.
     pub(super) fn deregister_held(&mut self, now: Now, client: &ClientId, service: &ServiceKey, instance: Instance) {
         let Some((service, client)) = self.registry.numbers(service, client) else { return };
-        let (rank, content) = (self.steady_time(now.tick), Published::One(instance));
+        let rank = self.steady_time(now.tick);
+        let content = Published::One(instance);
         let publication = Publication { published: HybridTime::default(), rank, beating: false, content };
         self.end_predecessors(now, service, &Publisher { client: self.registry.shared_client(client), publication });
     }

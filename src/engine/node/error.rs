@@ -39,7 +39,8 @@ impl NodeError {
 }
 
 impl Reply {
-    /// The answer to whoever proposed a change, once Raft committed its outcome.
+    /// Converts the outcome of a committed proposal into the reply for its proposer. Only a refusal becomes an error,
+    /// so the caller must handle `Outcome::Late` first.
     pub fn of(outcome: Outcome) -> Result<Self, NodeError> {
         match outcome {
             Outcome::Deregistered(any) => Ok(Reply::Deregistered(any)),

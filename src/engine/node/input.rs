@@ -5,10 +5,13 @@ use std::{net::IpAddr, ops::Range, sync::Arc};
 use compact_str::CompactString;
 use roster_model::{
     Attributes, ClientId, CloseReason, CommittedChange, ConfigKey, HybridTime, Incarnation, Instance, Millis,
-    NamePattern, ProbeResult, Proposal, PublicationId, PublicationState, ServiceKey, SteadyTime, Switch, Tick,
-    WatchedName,
+    NamePattern, NamespaceQuotas, ProbeResult, Proposal, PublicationId, PublicationState, Recipient, ServiceKey,
+    SteadyTime, Switch, Tick, WatchedName,
 };
-use roster_wire::peer::{JournalTime, Message};
+use roster_wire::{
+    ListenContext,
+    peer::{JournalTime, Message},
+};
 
 use crate::{
     acl::{AccessTarget, Protected, Visibility},
@@ -47,8 +50,8 @@ pub enum Input {
     Poll(Poll),
     /// A client unsubscribes from a service, and asks for its list.
     Unsubscribe { client: ClientId, service: ServiceKey, clusters: CompactString },
-    /// A client listens to configs from now on. The namespace is as the client wrote it.
-    Listen { client: ClientId, configs: Vec<(ConfigKey, CompactString)> },
+    /// A client listens to configs from now on.
+    Listen { client: ClientId, recipient: Recipient, configs: Vec<ListenContext> },
     /// A client does not listen to configs any more.
     Unlisten { client: ClientId, configs: Vec<ConfigKey> },
     /// Starts a fuzzy watch. An `initial` request waits until the client has received all matching names.
@@ -57,6 +60,10 @@ pub enum Input {
     FuzzySync { client: ClientId, pattern: Arc<NamePattern>, names: Vec<WatchedName>, last: bool },
     /// Cancels a fuzzy watch.
     CancelFuzzyWatch { client: ClientId, pattern: Arc<NamePattern> },
+    /// The node is saturated, and requests wait up to so many milliseconds before they become inputs. 0 when that is over.
+    QueueDelay(Millis),
+    /// The quotas of namespaces. Comes before any instance is added.
+    Quotas(Arc<NamespaceQuotas>),
     /// An operator sets a switch on this node alone.
     Switch(Switch),
     /// Validates a proposal, and generates the id of its instance if needed.
@@ -75,11 +82,12 @@ pub enum Input {
     AckedByUdp { from: IpAddr, push: PushNo },
     /// The result of a probe that this node scheduled.
     Probed { probe: ProbeId, result: ProbeResult },
-    /// Asks which subscribers of a service, of some after this one, have not acknowledged a list of a later revision.
+    /// Asks which subscribers of a service have not acknowledged a revision later than `before`. It checks one batch,
+    /// beginning behind the subscriber `after`.
     FindUnacked { service: ServiceKey, before: HybridTime, after: Option<ClientNo> },
     /// A ceiling of the clock is on disk. Stamps may go up to it.
     CeilingStored(Millis),
-    /// A stream to a member is open. Messages go to `peer` from now on.
+    /// A stream to a member has opened. Messages go to the incarnation `peer` from now on.
     Linked { address: CompactString, peer: Incarnation },
     /// The stream to a member ended, or could not be opened.
     Unlinked {
@@ -101,7 +109,7 @@ pub enum Input {
     },
     /// The state after a write that this node forwarded.
     Learn(Arc<PublicationState>),
-    /// A batch of publications from the journal. Comes before all other inputs.
+    /// A batch of publications from the journal. Comes before the inputs of clients and members.
     Restore {
         /// The time of the last write to the disk.
         at: JournalTime,

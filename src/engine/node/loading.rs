@@ -5,20 +5,20 @@ use roster_wire::peer::{JournalTime, Phase};
 
 use crate::{
     distro::{JournalBatch, StateComparison},
-    membership::Member,
+    membership::{Contact, Member},
     node::{Node, Output},
 };
 
 /// The state of a node that does not serve yet.
 #[derive(Debug)]
 pub(super) struct Loading {
-    /// When it serves at the latest. None for a node that is to join a cluster, until the others let it in.
+    /// When the node serves at the latest. None while it waits to be admitted to a cluster.
     pub(super) until: Option<Tick>,
-    /// Until when a member that cannot be reached may be about to start as well.
-    patience: Tick,
-    /// When the node last ran.
-    looked: Tick,
-    /// None once all was taken. Digests wait for that: no member may believe before that it has everything of this node.
+    /// Until then the node also waits for unreachable members, because they may be starting at the same time.
+    grace_until: Tick,
+
+    /// None once the journal is replayed. Digests wait for that, or a member would believe too early that it has all of
+    /// this node's data.
     journal: Option<LoadedJournal>,
 }
 
@@ -29,41 +29,32 @@ struct LoadedJournal {
     at: JournalTime,
     states: Vec<PublicationState>,
     /// Whether its replay has begun.
-    decided: bool,
+    is_replaying: bool,
 }
 
 impl Loading {
+    /// The state at the start of a node that serves at `until` at the latest. `None` sets no limit yet, for a node that
+    /// waits to be admitted to a cluster.
     pub(super) fn new(until: Option<Tick>, now: Tick) -> Self {
-        Self { until, patience: now, looked: now, journal: None }
-    }
-
-    /// When the node must run again, to notice a pause.
-    pub(super) fn next_look(&self) -> Tick {
-        self.looked + limits::OVERSLEPT_MILLIS / 2
-    }
-
-    /// The node runs. The time of a pause does not count, because it could not reach the others meanwhile.
-    fn look(&mut self, now: Tick) {
-        let gap = now.since(std::mem::replace(&mut self.looked, now));
-        if gap > limits::OVERSLEPT_MILLIS {
-            self.until = self.until.map(|until| until + gap);
-        }
+        Self { until, grace_until: now, journal: None }
     }
 }
 
 impl Node {
-    /// Loads a batch of the journal. In a cluster it is replayed only where no member has newer data.
+    /// Takes a batch of states from the journal. A single node applies them at once. A member of a cluster keeps them
+    /// until it has the data of the others, which may be newer.
     pub(super) fn restore(&mut self, now: Now, at: JournalTime, mut states: Vec<PublicationState>) {
         for lease in states.iter_mut().filter_map(|state| state.lease.as_mut()) {
             *lease = lease.saturating_sub(at.leases);
         }
         match &mut self.loading {
             Some(loading) => {
-                let journal = loading.journal.get_or_insert(LoadedJournal { at, states: Vec::new(), decided: false });
+                let journal =
+                    loading.journal.get_or_insert(LoadedJournal { at, states: Vec::new(), is_replaying: false });
                 journal.states.extend(states);
-                loading.patience = now.tick + limits::TOGETHER_MILLIS;
+                loading.grace_until = now.tick + limits::TOGETHER_MILLIS;
             }
-            None => states.into_iter().for_each(|state| self.revive(now, state, None)),
+            None => states.into_iter().for_each(|state| self.restore_state(now, state, None)),
         }
     }
 
@@ -72,17 +63,19 @@ impl Node {
     pub(super) fn journal_batch(&mut self, now: Now, all: bool) -> Option<JournalBatch> {
         let at = self.time(now);
         let is_loaded = self.loading.is_none();
-        is_loaded.then(|| self.distro.journal_batch((now.tick, at), all, &self.members, &self.registry))
+        is_loaded.then(|| self.distro.journal_batch(now.tick, at, all, &self.members, &self.registry))
     }
 
-    /// Restores a state from the journal. If other nodes served while this one was `away`, its client could move there. If it did
-    /// not within its lease, it is gone.
-    fn revive(&mut self, now: Now, mut state: PublicationState, away: Option<Millis>) {
+    /// Applies one state from the journal, unless a newer one is known, and sends the result to all members.
+    ///
+    /// `downtime` is this node's downtime in milliseconds if other nodes served meanwhile. It counts against the lease,
+    /// because the client could have reconnected there. A state whose lease it uses up is dropped.
+    fn restore_state(&mut self, now: Now, mut state: PublicationState, downtime: Option<Millis>) {
         // This node knows best until when its own clients were connected. The others may have lost it much earlier.
         let was_connected = state.owner.node == self.cluster().this.node && state.lease.is_none();
-        if let Some(away) = away {
+        if let Some(downtime) = downtime {
             let lease = self.distro.node_lease(&state.attributes);
-            match state.lease.unwrap_or(lease + limits::JOURNAL_PERIOD_MILLIS).saturating_sub(away) {
+            match state.lease.unwrap_or(lease + limits::JOURNAL_PERIOD_MILLIS).saturating_sub(downtime) {
                 0 => return,
                 left => state.lease = Some(left.min(lease)),
             }
@@ -93,23 +86,31 @@ impl Node {
             StateComparison::Known if was_connected => self.distro.renew_lease(now.tick, &state),
             _ => {}
         }
-        // Also what a member has told this node. That member may not have told another one that starts now.
+        // Send it even if a member had it too: that member may not reach another node that is starting now.
         self.send_state(now.tick, &state.id, |_| true);
     }
 
-    /// Whether this node may still lack instances that the others had at its start.
+    /// Whether this node may still lack instances, because it is loading them from the members or may lack committed
+    /// changes.
     pub(super) fn is_starting(&self) -> bool {
         self.loading.is_some() || self.reader.is_recovering()
     }
 
-    /// Whether the whole journal was replayed.
+    /// Whether no state from the journal is left to replay. Also true if there was no journal.
     pub(super) fn has_replayed_journal(&self) -> bool {
         self.loading.as_ref().is_none_or(|loading| loading.journal.is_none())
     }
 
-    /// Serves when all members that can be reached have told what they know, or when it took too long.
-    pub(super) fn end_loading(&mut self, now: Now) {
-        self.loading.iter_mut().for_each(|loading| loading.look(now.tick));
+    /// Advances the start of the node: replays the journal when it may, and begins to serve when all data is there or
+    /// `loading_limit` is over. `elapsed` is the time since the last poll, without pauses.
+    pub(super) fn advance_loading(&mut self, now: Now, elapsed: Millis) {
+        if self.loading.is_none() {
+            return;
+        }
+        if !self.others_serve() {
+            // Clients have no node to return to, so their leases do not run.
+            self.distro.postpone_leases(elapsed);
+        }
         let is_due = |node: &Self| node.loading_due().is_some_and(|due| due <= now.tick);
         if is_due(self) || self.may_replay_journal(now.tick) {
             self.replay_journal(now);
@@ -120,46 +121,61 @@ impl Node {
         self.loading = None;
         if self.members.phase == Phase::Loading {
             self.members.phase = Phase::Serving;
-            self.follow_members(now);
+            self.apply_member_changes(now);
             self.outputs.push(Output::Loaded);
         }
+    }
+
+    /// Whether any other member last reported that it accepts clients.
+    fn others_serve(&self) -> bool {
+        self.members.all.iter().any(|member| member.peer.phase == Phase::Serving)
     }
 
     /// Whether the journal may be replayed: all serving members have sent their data, and the others were reached. So nodes that
     /// start together serve with the data of all their journals.
     fn may_replay_journal(&self, now: Tick) -> bool {
-        let Some(Loading { patience, journal: Some(journal), .. }) = &self.loading else { return false };
+        let Some(Loading { grace_until, journal: Some(journal), .. }) = &self.loading else { return false };
         let is_met = |member: &Member| match member.peer.phase {
-            Phase::Serving => member.has_all.is_some() || now >= *patience && self.members.can_do_without(member),
-            Phase::Loading | Phase::Leaving => member.heard.is_some() || now >= *patience && member.is_away(),
+            Phase::Serving => member.has_all.is_some() || now >= *grace_until && self.members.can_serve_without(member),
+            Phase::Loading | Phase::Leaving => {
+                member.contact() != Contact::Unknown || now >= *grace_until && member.is_unreachable()
+            }
         };
-        journal.decided || self.members.all.iter().all(is_met)
+        journal.is_replaying || self.members.all.iter().all(is_met)
     }
 
-    /// Replays a batch of the journal.
+    /// Restores the next batch of publications from the journal of the previous run. After the last batch it drops the
+    /// loaded journal, and makes digests to all members due.
     fn replay_journal(&mut self, now: Now) {
         let Some(journal) = self.loading.as_mut().and_then(|loading| loading.journal.as_mut()) else { return };
-        journal.decided = true;
+        journal.is_replaying = true;
         let left = journal.states.len().saturating_sub(limits::JOURNAL_BATCH);
-        let (at, mut some) = (journal.at, journal.states.split_off(left));
-        let others_serve = self.members.all.iter().any(|member| member.peer.phase == Phase::Serving);
-        let away = others_serve.then(|| self.time_since(now, at));
+        let at = journal.at;
+        let mut batch = journal.states.split_off(left);
+        let downtime = self.others_serve().then(|| self.time_since(now, at));
         // A node without a disk may have begun the steady clock anew. What is stored must not outrank the clients that came since.
         let steady = self.steady_time(now.tick + limits::STEADY_SKEW_MILLIS);
         for publication in
-            some.iter_mut().filter_map(|state| state.publication.as_mut()).filter(|one| one.rank > steady)
+            batch.iter_mut().filter_map(|state| state.publication.as_mut()).filter(|one| one.rank > steady)
         {
             publication.rerank(SteadyTime::default());
         }
-        some.into_iter().for_each(|state| self.revive(now, state, away));
+        for state in batch {
+            self.restore_state(now, state, downtime);
+        }
         if left == 0 {
-            self.members.all.iter_mut().for_each(|member| member.progress.next_digest = now.tick);
-            self.loading.iter_mut().for_each(|loading| loading.journal = None);
+            for member in &mut self.members.all {
+                member.progress.next_digest = now.tick;
+            }
+            if let Some(loading) = &mut self.loading {
+                loading.journal = None;
+            }
         }
     }
 
-    /// How long ago the journal was written at least. The steady clock knows that, unless it has jumped far ahead because all nodes
-    /// restarted. The hybrid clock jumps a little with each restart.
+    /// A lower bound for the age of the journal, in milliseconds. It comes from the steady clock, unless that has
+    /// jumped because all nodes restarted. Then it comes from the hybrid clock, less the jump that a restart causes
+    /// there.
     fn time_since(&self, now: Now, at: JournalTime) -> Millis {
         let hybrid = self.time(now).saturating_sub(at.hybrid);
         let steady = self
@@ -169,16 +185,18 @@ impl Node {
         steady.unwrap_or(hybrid.saturating_sub(limits::CEILING_AHEAD_MILLIS))
     }
 
-    /// When loading goes on or ends as things stand: at once when all members have told what they know, and a little later when
-    /// nobody knows more of those that cannot be reached.
+    /// When loading can end if nothing else arrives: at once if the digests of all members have matched, after a short
+    /// wait if the remaining members can be left out, and otherwise at the limit. None if the node serves or waits to
+    /// be admitted.
     pub(super) fn loading_due(&self) -> Option<Tick> {
         let loading = self.loading.as_ref()?;
-        if loading.journal.as_ref().is_some_and(|journal| journal.decided) {
+        if loading.journal.as_ref().is_some_and(|journal| journal.is_replaying) {
             return Some(Tick(0));
         }
         let until = loading.until?;
         let lacking = self.members.all.iter().filter(|member| member.has_all.is_none());
-        let due = lacking.map(|member| if self.members.can_do_without(member) { loading.patience } else { until });
+        let due =
+            lacking.map(|member| if self.members.can_serve_without(member) { loading.grace_until } else { until });
         Some(due.max().unwrap_or_default().min(until))
     }
 }

@@ -231,9 +231,9 @@ fn one_that_is_reached_after_all_tells_by_itself() {
     nodes.mend();
     until_served(&mut nodes);
     assert_eq!(nodes.counts("s"), [all; 3]);
-    assert!(nodes.nodes[0].as_ref().expect("runs").members.lacks().is_empty());
+    assert!(nodes.nodes[0].as_ref().expect("runs").members.relay_requests().is_empty());
     nodes.miss(0, 1, false);
-    assert!(nodes.nodes[0].as_ref().expect("runs").members.lacks().is_empty(), "{} was there", address(1));
+    assert!(nodes.nodes[0].as_ref().expect("runs").members.relay_requests().is_empty(), "{} was there", address(1));
 }
 
 #[test]
@@ -243,5 +243,5 @@ fn a_pause_does_not_count_towards_the_limit() {
     nodes.pass(5_000);
     nodes.tick = nodes.tick + SETTINGS.loading_limit;
     let took = until_served(&mut nodes);
-    assert!(took.abs_diff(SETTINGS.loading_limit - 5_000) <= limits::OVERSLEPT_MILLIS, "{took}");
+    assert!(took.abs_diff(SETTINGS.loading_limit - 5_000) <= limits::MIN_PAUSE_MILLIS, "{took}");
 }

@@ -87,7 +87,7 @@ fn a_member_that_was_removed_is_not_heard() {
         wall: 0,
         phase: Phase::Serving,
         missed: Vec::new(),
-        regard: MemberState::Up,
+        receiver_state: MemberState::Up,
         lacks: Vec::new(),
         known: Vec::new(),
         status_digest: 0,
@@ -103,7 +103,7 @@ fn a_member_that_was_removed_is_not_heard() {
 }
 
 #[test]
-fn a_member_that_is_added_again_in_the_same_life_has_its_clients_back() {
+fn a_member_that_is_added_again_in_the_same_incarnation_has_its_clients_back() {
     for away in [1_000, 20_000, 60_000, ALONE_MILLIS + 30_000] {
         let mut nodes = Nodes::start(3);
         nodes.publish(0, "a", "s", 1);
@@ -171,7 +171,7 @@ fn members_behind_one_that_is_removed_are_themselves() {
     nodes.kill(2);
     nodes.pass(8_000);
     let cluster = nodes.cluster(0);
-    let states: Vec<_> = cluster.peers.iter().map(|peer| (peer.told.as_str(), peer.state)).collect();
+    let states: Vec<_> = cluster.peers.iter().map(|peer| (peer.listed_address.as_str(), peer.state)).collect();
     assert_eq!(states, [("n2:8848", MemberState::Down), ("n3:8848", MemberState::Up)]);
     nodes.pass(40_000);
     assert_eq!([nodes.count(0, "s"), nodes.count(3, "s")], [3, 3], "of the first and the last");
@@ -214,7 +214,9 @@ fn the_removal_of_a_member_can_be_what_confirms_a_death() {
     nodes.kill(2);
     nodes.kill(3);
     nodes.pass(5_000);
-    let state = |nodes: &Nodes| nodes.cluster(0).peers.iter().find(|peer| peer.told == address(2)).map(|one| one.state);
+    let state = |nodes: &Nodes| {
+        nodes.cluster(0).peers.iter().find(|peer| peer.listed_address == address(2)).map(|one| one.state)
+    };
     assert_eq!(state(&nodes), Some(MemberState::Suspect), "two of four");
     nodes.tell(0, &[1, 2]);
     assert_eq!(state(&nodes), Some(MemberState::Down), "two of three");
@@ -273,7 +275,8 @@ fn a_node_that_leaves_tells_also_whom_it_got_meanwhile() {
     nodes.tell_all(&[0, 1, 2]);
     nodes.pass(1_500);
     for index in [1, 2] {
-        let left = nodes.cluster(index).peers.iter().find(|peer| peer.told == address(0)).map(|peer| peer.phase);
+        let left =
+            nodes.cluster(index).peers.iter().find(|peer| peer.listed_address == address(0)).map(|peer| peer.phase);
         assert_eq!((left, nodes.count(index, "s")), (Some(Phase::Leaving), 1), "at {index}");
     }
 }
@@ -289,14 +292,14 @@ fn a_lease_that_begins_when_a_node_wakes_is_no_longer_for_its_sleep() {
         nodes.tick = nodes.tick + 60_000;
         if leaves {
             // It lay there unread.
-            let (phase, regard) = (Phase::Leaving, MemberState::Up);
+            let (phase, receiver_state) = (Phase::Leaving, MemberState::Up);
             let heartbeat = Heartbeat {
                 time: 0,
                 steady: SteadyTime(0),
                 wall: 0,
                 phase,
                 missed: Vec::new(),
-                regard,
+                receiver_state,
                 lacks: Vec::new(),
                 known: Vec::new(),
                 status_digest: 0,

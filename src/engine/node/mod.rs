@@ -33,11 +33,16 @@ mod loading;
 mod loading_test;
 #[cfg(test)]
 mod membership_test;
+mod merge;
+#[cfg(test)]
+mod merge_test;
 #[cfg(test)]
 mod node_test;
 #[cfg(test)]
 mod nodes_test;
 mod output;
+#[cfg(test)]
+mod overload_test;
 #[cfg(test)]
 mod overrides_test;
 mod pause;
@@ -50,6 +55,8 @@ mod probes_test;
 mod proxy_outage;
 mod publish;
 mod reader;
+#[cfg(test)]
+mod regressions_test;
 #[cfg(test)]
 mod replaced_test;
 mod replicas;
@@ -70,8 +77,8 @@ pub use polling::Poll;
 pub use publish::{Write, WriteOperation};
 pub use reader::{ListSnapshot, Namespaces, Reader};
 use roster_model::{
-    Cause, ClusterVersion, HybridClock, HybridTime, Incarnation, Millis, NodeId, Now, SharedClock, SteadyTime, Tick,
-    Version, WatchedName, limits,
+    Cause, ClusterVersion, HybridClock, HybridTime, Incarnation, Millis, NodeId, Now, Sdk, SharedClock, SteadyTime,
+    Tick, Version, WatchedName, limits,
 };
 use strum::{IntoDiscriminant as _, VariantNames as _};
 
@@ -81,9 +88,9 @@ use crate::{
     distro::{ClientHold, Distro, DistroCounts, LeaseSettings},
     health::{Beats, HealthCounts, ProbeCounts, ProbeScheduler, StatusSync},
     membership::{MemberSettings, Members},
-    node::{loading::Loading, pause::Pause, self_preservation::SelfPreservation},
+    node::{loading::Loading, pause::PauseDetector, self_preservation::SelfPreservation},
     push::{FuzzyWatches, PushCounts, PushEngine, PushSettings},
-    registry::{Change, ClientNo, Registry, RegistryLimits, RegistrySize, ServiceNo, TraceEntry},
+    registry::{Change, ClientNo, InstanceQuota, Registry, RegistryLimits, RegistrySize, ServiceNo, TraceEntry},
     task::DelayedTasks,
 };
 
@@ -121,13 +128,14 @@ impl NodeSettings {
         member: MemberSettings::DEFAULT,
         configs: ConfigLimits { one: limits::CONFIG_BYTES, all: 256 << 20 },
         leases: LeaseSettings::DEFAULT,
-        loading_limit: 35_000,
+        // A shorter wait would leave out clients that may still come back.
+        loading_limit: LeaseSettings::DEFAULT.node.of(Sdk::Python),
         self_preservation: None,
         trace: false,
     };
 }
 
-/// A node, and the others at its start.
+/// The identity of a node, and the other members that it knows at its start.
 #[derive(Clone, Debug)]
 pub struct Membership {
     /// This node.
@@ -140,7 +148,7 @@ pub struct Membership {
     pub joins: bool,
 }
 
-/// Numbers about a node.
+/// The gauges and counters of a node, for metrics.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Stats {
     /// How much the registry has.
@@ -169,7 +177,7 @@ pub struct Stats {
     pub longest_hold: u64,
 }
 
-/// The node.
+/// The whole state of one node: the registry, and the parts that replicate, push and expire its content.
 #[derive(Debug)]
 pub struct Node {
     registry: Registry,
@@ -178,7 +186,7 @@ pub struct Node {
     names: FuzzyWatches,
     beats: Beats,
     /// What was deregistered a moment ago: hashes of service and client.
-    just_left: DelayedTasks<u64, ()>,
+    recent_deregistrations: DelayedTasks<u64, ()>,
     probes: ProbeScheduler,
     /// Replicates health statuses.
     status_sync: StatusSync,
@@ -192,16 +200,16 @@ pub struct Node {
     /// None once this node serves.
     loading: Option<Loading>,
     loading_limit: Millis,
-    pause: Pause,
+    pause: PauseDetector,
     /// Held clients whose subscriptions are still being removed.
     holds: BTreeMap<ClientNo, ClientHold>,
     proxy_outages: ProxyOutages,
     cluster_version: ClusterVersion,
-    /// When the write was received that is being done, if it had to wait.
+    /// While a forwarded write is applied: the time at which the first node received it. Its version gets that time.
     received: Option<SteadyTime>,
     /// Whether the node leaves, and `Output::Left` is still to come.
     leaving: bool,
-    /// For the next poll.
+    /// Outputs that inputs have caused. The next poll returns them.
     outputs: Vec<Output>,
     changes: [u64; Change::VARIANTS.len()],
 }
@@ -214,7 +222,8 @@ impl Membership {
 }
 
 impl Node {
-    /// A node whose stamps are above `stored`, the ceiling on disk.
+    /// An empty node. `stored` is the ceiling of the hybrid clock on disk. All timestamps will be above it, so they
+    /// never go back after a restart.
     pub fn new(settings: NodeSettings, membership: Membership, now: Now, stored: Millis) -> Self {
         let clock = SharedClock::new(HybridClock::above(stored, now.tick).into());
         let mut registry = Registry::new(settings.registry);
@@ -231,7 +240,7 @@ impl Node {
             distro: Distro::new(this, settings.leases),
             preservation: SelfPreservation::new(settings.self_preservation),
             loading,
-            pause: Pause::default(),
+            pause: PauseDetector::new(now.tick),
             holds: BTreeMap::new(),
             proxy_outages: ProxyOutages::default(),
             cluster_version: ClusterVersion::FIRST,
@@ -242,7 +251,7 @@ impl Node {
             registry,
             push: PushEngine::new(settings.push),
             names: FuzzyWatches::new(settings.push),
-            just_left: DelayedTasks::default(),
+            recent_deregistrations: DelayedTasks::default(),
             beats: Beats::default(),
             probes: ProbeScheduler::new(),
             status_sync: StatusSync::default(),
@@ -252,7 +261,9 @@ impl Node {
         }
     }
 
-    /// Handles an input. An input that is refused changes nothing.
+    /// Applies one input, and returns the reply for its sender. Sends nothing: pushes and messages come from a later
+    /// [`Node::poll`], so check [`Node::next_deadline`] afterwards. An error means that the requested change was not
+    /// made.
     pub fn handle(&mut self, now: Now, input: Input) -> Result<Reply, NodeError> {
         self.check_recovered(&input)?;
         match input {
@@ -265,8 +276,8 @@ impl Node {
                 return self.unsubscribe(now, &client, &service, &clusters);
             }
             Input::Poll(poll) => return self.polled(now, poll),
-            Input::Listen { client, configs } => {
-                self.change(now, Cause::Client, |registry| registry.listen(&client, &configs))?;
+            Input::Listen { client, recipient, configs } => {
+                self.change(now, Cause::Client, |registry| registry.listen(&client, &recipient, &configs))?;
             }
             Input::Unlisten { client, configs } => {
                 self.change(now, Cause::Client, |registry| registry.unlisten(&client, &configs));
@@ -298,7 +309,7 @@ impl Node {
             }
             Input::Encoded(pushes) => {
                 self.push.encoded(now, *pushes, (&self.registry, &self.clock), &mut self.outputs);
-                self.trace_informed(now);
+                self.trace_push_events(now);
             }
             Input::Connect(client, attributes) => {
                 self.change(now, Cause::Client, |registry| registry.connect(&client, attributes));
@@ -308,6 +319,14 @@ impl Node {
                 self.deregister_held(now, &client, &service, *instance);
             }
             Input::DetectionAnswered { client, sent } => self.detection_answered(&client, sent),
+            Input::QueueDelay(delay) => {
+                self.beats.queue_delay = delay;
+                self.push.queue_delay = delay;
+            }
+            Input::Quotas(quotas) => {
+                self.reader.configs.write().quotas = quotas.clone();
+                self.registry.quota = InstanceQuota::new(quotas);
+            }
             Input::Switch(switch) => self.switch(|all| all.set(switch)),
             Input::Committed(changes) => self.committed(now, changes),
             Input::Recovering(recovering) => self.reader.set_refusal(recovering.then_some(NodeError::Recovering)),
@@ -326,8 +345,11 @@ impl Node {
         Ok(Reply::Done)
     }
 
-    /// Does what is due, some of it at a time. Call it again at [`Node::next_deadline`].
+    /// Does a bounded part of the timed work, and appends what the runtime must send or do to `out`. Call it again at
+    /// [`Node::next_deadline`].
     pub fn poll(&mut self, now: Now, out: &mut Vec<Output>) {
+        self.detect_pause(now);
+        let elapsed = self.pause.record_run(now.tick);
         if self.registry.next_due().is_some_and(|due| due <= now.tick) {
             self.change(now, Cause::Client, Registry::expire);
         }
@@ -337,14 +359,14 @@ impl Node {
         }
         self.expire_unpolled(now);
         self.remove_dead_proxied_clients(now);
-        self.poll_cluster(now, out);
+        self.poll_cluster(now, elapsed, out);
         self.push_fuzzy_updates(now, out);
         if self.probes.next_due().is_some_and(|due| due <= now.tick) {
             self.poll_probes(now, out);
         }
-        self.push.refresh_some(now.tick, || self.members.hears_all());
+        self.push.refresh_some(now.tick, || self.members.are_all_current());
         self.push.poll(now, &self.registry, &self.clock, out);
-        self.trace_informed(now);
+        self.trace_push_events(now);
     }
 
     /// When [`Node::poll`] has something to do. None if it waits for inputs only.
@@ -358,23 +380,25 @@ impl Node {
             .min()
     }
 
-    /// The hybrid time, in milliseconds. The runtime stores a ceiling above it.
+    /// The hybrid time, in milliseconds since the Unix epoch: a wall clock that never goes back, and follows the
+    /// fastest clock of the cluster.
     pub fn time(&self, now: Now) -> Millis {
         self.clock.lock().now(now)
     }
 
-    /// The steady time.
+    /// The time of the steady clock at a tick. All nodes share that clock, and order writes by it.
     pub fn steady_time(&self, now: Tick) -> SteadyTime {
         self.members.clock.at(now)
     }
 
-    /// For readers on any thread.
+    /// The handle through which any thread reads this node without its lock.
     pub fn reader(&self) -> &Arc<Reader> {
         &self.reader
     }
 
-    /// Notes which changes all subscribers have acknowledged.
-    fn trace_informed(&mut self, now: Now) {
+    /// Passes the events of the push engine to the flight recorder, such as that all subscribers have acknowledged a
+    /// change.
+    fn trace_push_events(&mut self, now: Now) {
         for (service, event) in self.push.take_events() {
             // An ack changes nothing in the registry, whose time is still that of its last change.
             self.registry.advance(now.tick, HybridTime::at(self.time(now)));
@@ -382,17 +406,18 @@ impl Node {
         }
     }
 
-    /// Whether anything happened since the last call of [`Node::take_trace`].
+    /// Whether the flight recorder has entries that [`Node::take_trace`] has not taken yet.
     pub fn has_trace(&self) -> bool {
         self.registry.has_trace()
     }
 
-    /// Puts what happened since the last call into `entries`, which must be empty. Returns how many entries were lost since then.
+    /// Moves the new entries for the flight recorder into `entries`, which must be empty. Returns how many entries were
+    /// dropped since the last call.
     pub fn take_trace(&mut self, entries: &mut Vec<TraceEntry>) -> u64 {
         self.registry.take_trace(entries)
     }
 
-    /// Numbers for operators.
+    /// The current gauges and counters, for metrics.
     pub fn stats(&self) -> Stats {
         let configs = self.reader.configs();
         Stats {
@@ -404,7 +429,7 @@ impl Node {
             health: self.beats.counts(),
             probes: self.probes.counts(),
             distro: self.distro.counts(&self.members),
-            copies: self.distro.copies(),
+            copies: self.distro.replica_count(),
             held_back: self.preservation.held,
             changes: self.changes,
             longest_hold: 0,
@@ -423,25 +448,29 @@ impl Node {
         self.members.assert_invariants();
     }
 
-    /// Changes the registry, and has all other parts of the node follow.
+    /// Runs `change` on the registry, and passes the resulting events to the push engine, Distro, heartbeats, probes
+    /// and watches. Every change goes through here, so no part can miss one. `cause` decides the new version, and
+    /// whether the change is replicated.
     fn change<T>(&mut self, now: Now, cause: Cause, change: impl FnOnce(&mut Registry) -> T) -> T {
         if !self.is_starting() {
             self.status_sync.early.clear();
         }
-        let (clock, node) = (&self.clock, self.members.cluster().this.node);
-        self.registry.advance(now.tick, clock.lock().give(now, HybridTime::default()));
+        let clock = &self.clock;
+        let node = self.members.cluster().this.node;
+        self.registry.advance(now.tick, clock.lock().issue(now, HybridTime::default()));
         let is_replicated = cause.is_replicated();
         self.registry.set_cause(cause);
         let result = change(&mut self.registry);
-        // It is another one if this goes on with a client that left before.
+        // The registry restores an earlier cause when it continues the removal of a client.
         let cause = self.registry.cause().clone();
         let steady = self.received.unwrap_or(self.steady_time(now.tick));
         let next = |before: Version| match &cause {
             Cause::Silence(_) => before.silent(node),
-            Cause::Heard => before.heard(clock.lock().give(now, before.heard), node),
-            _ => before.written(steady, clock.lock().give(now, before.heard), node),
+            Cause::Heard => before.heard(clock.lock().issue(now, before.heard), node),
+            _ => before.written(steady, clock.lock().issue(now, before.heard), node),
         };
-        let (changes, mut published) = (self.registry.take_changes(), Vec::new());
+        let changes = self.registry.take_changes();
+        let mut published = Vec::new();
         for change in changes.events {
             self.changes[change.discriminant() as usize] += 1;
             self.push.note(now.tick, change, &self.registry);
@@ -458,14 +487,16 @@ impl Node {
                     self.probes.forget((service, client));
                     self.beats.forget(service, client);
                     if !is_replicated {
-                        self.distro.withdrawn(now.tick, (service, client), &mut self.members, (&cause, next));
+                        self.distro.record_removal(now.tick, (service, client), &mut self.members, &cause, next);
                     }
                 }
                 Change::ClientChanged { service, client } => {
-                    published.extend((!self.status_sync.early.is_empty()).then_some((service, client)));
+                    if !self.status_sync.early.is_empty() {
+                        published.push((service, client));
+                    }
                     self.probes.follow(now.tick, self.time(now), (service, client), &self.registry);
                     if !is_replicated {
-                        self.distro.changed(now.tick, (service, client), (&self.registry, &mut self.members), next);
+                        self.distro.record_write(now.tick, (service, client), &self.registry, &mut self.members, next);
                     }
                 }
                 _ => {}
@@ -474,10 +505,14 @@ impl Node {
         if self.reader.is_watched() {
             self.outputs.extend(changes.unpushed.into_iter().map(Output::ServiceChanged));
         }
-        published.into_iter().for_each(|(service, client)| self.apply_early_statuses(now, service, client));
-        changes.orphaned.into_iter().for_each(|client| self.detach(client));
+        for (service, client) in published {
+            self.apply_early_statuses(now, service, client);
+        }
+        for client in changes.orphaned {
+            self.detach(client);
+        }
         self.follow_ended(now, changes.ended, !is_replicated && cause != Cause::Heard);
-        self.trace_informed(now);
+        self.trace_push_events(now);
         result
     }
 }

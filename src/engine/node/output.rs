@@ -35,7 +35,8 @@ pub enum Reply {
     JournalBatch(JournalBatch),
     /// The proposal to make. None if it would change nothing.
     Validated(Option<Box<Proposal>>),
-    /// Settings that are not used any more, and the service to go on after. None at the end.
+    /// Persistent settings of services and instances that no longer exist, and the cursor for the next batch. That is
+    /// None at the end.
     Expired(Vec<CommittedKey>, Option<ServiceNo>),
     /// Subscribers that have not acknowledged a change, each with the time since when a push is on its way to it. The last value
     /// is where to go on. None at the end.
@@ -55,11 +56,11 @@ pub struct MemberDetail {
     pub heard: Option<Millis>,
     /// How many publications it owns, as far as this node knows.
     pub owns: usize,
-    /// How many publications it lacks the newest state of.
+    /// How many changes wait to be sent to the member, or for its acknowledgement.
     pub behind: usize,
-    /// When it last found that it has all that this node owns.
+    /// When a digest of this node last matched at the member.
     pub verified: Option<Millis>,
-    /// When this node last found that it has all that the member owns.
+    /// When a digest of the member last matched at this node.
     pub has_all: Option<Millis>,
 }
 
@@ -73,7 +74,7 @@ pub enum Beat {
     Alive { interval: Millis },
 }
 
-/// What the runtime must do for a node. If it fails, the node hears of it by an input or not at all.
+/// What the runtime must do for a node. Delivery may fail silently: the node repeats whatever is not acknowledged.
 #[derive(Clone, Debug)]
 pub enum Output {
     /// Pass this to [`Reader::encode`](crate::node::Reader::encode) without the lock, and its result to the node.

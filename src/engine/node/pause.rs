@@ -1,12 +1,16 @@
-//! Recovery from a pause of the process, such as a stopped VM.
+//! Detects pauses of the process, such as a stopped virtual machine, and recovers from them.
 //!
-//! Clients leave a node that does not answer. When it runs again, it finds their last requests and their closed connections,
-//! before it hears where they are now. So each connection is *in doubt* until its client has answered a detection request. Meanwhile
-//! its writes wait, and its end removes nothing.
+//! A node cannot observe its own pause. It infers one when it misses a deadline by far. Nothing could reach the node
+//! meanwhile, so the silence of members and clients proves nothing, and their timeouts are restarted or postponed.
+//!
+//! After a long pause, clients have left. The node then reads their last requests and their closed connections before
+//! it learns where they are now. So each connection is *in doubt* until its client has answered a detection request.
+//! Until then its writes wait, and its end starts a lease instead of removing instances.
 
 use std::collections::BTreeSet;
 
-use roster_model::{ClientId, Now, Tick, limits};
+use roster_model::{ClientId, Millis, Now, Tick, limits};
+use roster_wire::peer::Phase;
 
 use crate::{
     distro::ClientHold,
@@ -14,40 +18,109 @@ use crate::{
     registry::ClientNo,
 };
 
-/// The last pause that was long enough for clients to leave.
+/// When the node last ran, and its last pause that was long enough for clients to leave.
 #[derive(Debug, Default)]
-pub(super) struct Pause {
+pub(super) struct PauseDetector {
+    /// The time of the last poll, or of the end of the last pause.
+    last_run: Tick,
+    /// The start of the last long pause.
     began: Tick,
+    /// The end of the last long pause.
     resumed: Tick,
-    /// The clients that have answered a detection request since.
+    /// The clients that have answered a detection request since `resumed`.
     stayed: BTreeSet<ClientNo>,
 }
 
+impl PauseDetector {
+    /// The detector of a node that starts at `now`.
+    pub(super) fn new(now: Tick) -> Self {
+        Self { last_run: now, ..Self::default() }
+    }
+
+    /// Records that the node runs. Returns the milliseconds since the last such record.
+    pub(super) fn record_run(&mut self, now: Tick) -> Millis {
+        now.since(std::mem::replace(&mut self.last_run, now))
+    }
+
+    /// By how many milliseconds a pause has made the node miss `deadline`. None if there was no such pause.
+    ///
+    /// The time counts from the last poll at the earliest: a node that polls but has a backlog is busy, not paused.
+    pub(super) fn missed(&self, now: Tick, deadline: Option<Tick>) -> Option<Millis> {
+        let delay = now.since(deadline?.max(self.last_run));
+        (delay > limits::MIN_PAUSE_MILLIS).then_some(delay)
+    }
+}
+
 impl Node {
-    /// Gives back the time that this node did not run. Comes before anything that begins to wait, or that waited too long.
-    pub(super) fn wake(&mut self, now: Now) {
-        let late = self.distro.late_by(now.tick, &self.members);
-        if late > limits::OVERSLEPT_MILLIS {
-            self.members.overslept(now.tick, late);
-            self.distro.overslept(now.tick, late);
-            self.probes.overslept(now.tick);
-            // The ceiling did not follow meanwhile, and clients come from nodes whose clocks ran on.
-            self.outputs.push(Output::Ceiling(self.clock.lock().run_on(now)));
+    /// The time of a regular poll whose only purpose is to reveal a pause of the process by being late. `None` for a
+    /// single or leaving node, which need not detect pauses in this way.
+    pub(super) fn next_pause_check(&self) -> Option<Tick> {
+        (self.loading.is_some() || self.serves_in_cluster())
+            .then_some(self.pause.last_run + limits::MIN_PAUSE_MILLIS / 2)
+    }
+
+    /// Whether this node accepts clients and has at least one other member, reachable or not.
+    fn serves_in_cluster(&self) -> bool {
+        self.members.phase == Phase::Serving && !self.members.all.is_empty()
+    }
+
+    /// Checks whether the process was paused, and if so, corrects the timeouts that the pause has affected.
+    ///
+    /// Call this before starting or judging a timeout, so that the pause counts neither for nor against it.
+    pub(super) fn detect_pause(&mut self, now: Now) {
+        // Every deadline is missed by at most this much.
+        let Some(gap) = self.pause.missed(now.tick, Some(self.pause.last_run)) else { return };
+        let mut was_paused = false;
+        if let Some(loading) = &mut self.loading {
+            loading.until = loading.until.map(|until| until + gap);
+            was_paused = true;
         }
-        if late > limits::ABANDONED_MILLIS {
-            self.pause = Pause { began: Tick(now.tick.0 - late), resumed: now.tick, stayed: BTreeSet::new() };
-            self.outputs.push(Output::Resumed(late));
+        if self.pause.missed(now.tick, self.beats.next_due()).is_some() {
+            self.beats.restart_timeouts(now.tick);
+            was_paused = true;
+        }
+        if self.pause.missed(now.tick, self.probes.next_due()).is_some() {
+            self.probes.resume_after_pause(now.tick);
+            was_paused = true;
+        }
+        let own_check = self.next_pause_check().filter(|_| self.serves_in_cluster());
+        let deadlines = [own_check, self.members.next_heartbeat(), self.distro.next_lease_end()];
+        if let Some(length) = self.pause.missed(now.tick, deadlines.into_iter().flatten().min()) {
+            self.resume_replication(now, length);
+            was_paused = true;
+        }
+        if was_paused {
+            self.pause.record_run(now.tick);
         }
     }
 
-    /// A client answered a detection request that was sent at `sent`.
+    /// Recovers from a pause of `length` milliseconds: restarts the timeouts of members and probes, postpones leases,
+    /// and asks for a new clock ceiling. If clients may have left meanwhile, also puts all connections in doubt and
+    /// queues [`Output::Resumed`].
+    fn resume_replication(&mut self, now: Now, length: Millis) {
+        self.members.resume_after_pause(now.tick, length);
+        self.distro.postpone_leases(length);
+        self.probes.resume_after_pause(now.tick);
+        // The ceiling of the hybrid clock was not raised meanwhile, but clients come from nodes whose clocks kept running.
+        self.outputs.push(Output::Ceiling(self.clock.lock().run_on(now)));
+        if length > limits::ABANDONED_MILLIS {
+            self.pause.began = Tick(now.tick.0 - length);
+            self.pause.resumed = now.tick;
+            self.pause.stayed.clear();
+            self.outputs.push(Output::Resumed(length));
+        }
+    }
+
+    /// Ends the doubt about a client that has answered a detection request. A request that was `sent` before the end of
+    /// the pause proves nothing.
     pub(super) fn detection_answered(&mut self, client: &ClientId, sent: Tick) {
         if sent >= self.pause.resumed {
             self.pause.stayed.extend(self.registry.client_no(client));
         }
     }
 
-    /// Whether the client of a connection may have moved to another node.
+    /// Whether a gRPC client may have moved to another node during the last long pause: it connected earlier, and has
+    /// not answered a detection request since.
     pub(super) fn is_in_doubt(&self, number: ClientNo) -> bool {
         let client = self.registry.client(number);
         client.since < self.pause.resumed && !client.id.is_address() && !self.pause.stayed.contains(&number)

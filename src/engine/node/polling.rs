@@ -28,7 +28,8 @@ pub struct Poll {
 }
 
 impl Node {
-    /// Answers a poll. It subscribes the client, or renews its subscription.
+    /// Answers the query of an HTTP client that wants UDP pushes with the list of the service. Also subscribes the
+    /// client, or renews its subscription, for [`limits::POLLED_MILLIS`].
     pub(super) fn polled(&mut self, now: Now, poll: Poll) -> Result<Reply, NodeError> {
         let Poll { from, attributes, service, clusters, healthy_only } = poll;
         let client = ClientId::reached_at(from);
@@ -50,7 +51,8 @@ impl Node {
         Ok(self.answer(now, service, client, selection))
     }
 
-    /// Takes an acknowledgement over UDP, which names nothing but the push.
+    /// Handles the acknowledgement of a UDP push, and replies with the time since the change. Ignores it unless the
+    /// push is in flight and was sent to the IP address `from`.
     pub(super) fn acked_by_udp(&mut self, now: Tick, from: IpAddr, push: PushNo) -> Reply {
         let client = self.push.udp_subscriber(push).filter(|client| {
             let address = self.registry.client(*client).id.udp_address();
@@ -60,7 +62,7 @@ impl Node {
         Reply::Acked(client.and_then(|client| self.push.acked(now, client, Some(push), true)))
     }
 
-    /// Ends the subscriptions that nobody polls any more.
+    /// Ends one batch of the UDP subscriptions whose clients have not polled for [`limits::POLLED_MILLIS`].
     pub(super) fn expire_unpolled(&mut self, now: Now) {
         for _ in 0..limits::SILENT_PER_POLL {
             let Some(((service, client), last)) = self.polling.pop_due(now.tick) else { return };
@@ -73,7 +75,7 @@ impl Node {
         }
     }
 
-    /// Panics when a subscription is kept that is not there, or would end too late.
+    /// Panics unless each polling timer belongs to an existing UDP subscription, and is due before that expires.
     pub(super) fn assert_polling_invariants(&self) {
         for ((service, client), due) in self.polling.all() {
             assert!(self.registry.subscriber(service, client).is_some(), "what is polled is subscribed to");

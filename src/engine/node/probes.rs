@@ -9,43 +9,45 @@ use crate::{
 };
 
 impl Node {
-    /// Gives out the probes that are due.
+    /// Appends the probes that are due to `out`, for the runtime to run.
     pub(super) fn poll_probes(&mut self, now: Now, out: &mut Vec<Output>) {
         let time = self.time(now);
         let probes = self.probes.poll(now.tick, time, &self.registry, self.members.cluster());
         out.extend(probes.into_iter().map(|probe| Output::Probe(Box::new(probe))));
     }
 
-    /// Takes the result of a probe.
+    /// Records the result of a probe, and changes the health of the instance after enough equal results.
     pub(super) fn probed(&mut self, now: Now, probe: ProbeId, result: ProbeResult) {
         let cluster = self.members.cluster().clone();
-        let flip = self.probes.record_result(now.tick, probe, result, &self.registry, &cluster.address);
-        if let Some(flip) = flip {
-            self.flip(now, flip, cluster.this.node);
+        let change = self.probes.record_result(now.tick, probe, result, &self.registry, &cluster.address);
+        if let Some(change) = change {
+            self.change_health(now, change, cluster.this.node);
         }
     }
 
-    /// Changes the health of an instance, and tells the other nodes.
-    fn flip(&mut self, now: Now, flip: HealthChange, by: NodeId) {
-        let HealthChange { location: (service, client), index, healthy, reason } = flip;
+    /// Stores the health status that probes by the node `by` have found, queues it for all members, and emits
+    /// [`Output::HealthChanged`]. Does nothing if the publication is gone.
+    fn change_health(&mut self, now: Now, change: HealthChange, by: NodeId) {
+        let HealthChange { location: (service, client), index, healthy, reason } = change;
         let Some(publisher) = self.registry.publisher(service, client) else { return };
         let instance = &publisher.instances()[index];
         let key = self.registry.service(service).key.clone();
         let before = self.registry.service(service).view().status(client, instance).map(|status| status.since);
-        let since = self.clock.lock().give(now, before.unwrap_or_default());
+        let since = self.clock.lock().issue(now, before.unwrap_or_default());
         let publication = PublicationId { client: publisher.client.id.clone(), service: key };
         let status = HealthStatus { healthy, reason, since, by };
-        let told = InstanceHealth { publication, address: address(instance), status };
+        let reported = InstanceHealth { publication, address: address(instance), status };
         self.change(now, Cause::Told(by, None), |registry| {
-            registry.set_health_status((service, client, told.address.clone()), &told.status);
+            registry.set_health_status((service, client, reported.address.clone()), &reported.status);
         });
-        self.status_sync.broadcast(told.clone());
-        self.outputs.push(Output::HealthChanged(Box::new(told)));
+        self.status_sync.broadcast(reported.clone());
+        self.outputs.push(Output::HealthChanged(Box::new(reported)));
     }
 
     /// Applies the health statuses that came before their publication.
     pub(super) fn apply_early_statuses(&mut self, now: Now, service: ServiceNo, client: ClientNo) {
-        let (key, id) = (self.registry.service(service).key.clone(), self.registry.client(client).id.clone());
+        let key = self.registry.service(service).key.clone();
+        let id = self.registry.client(client).id.clone();
         let first = (PublicationId { client: id, service: key }, Address::default());
         let own = self.status_sync.early.range(&first..).take_while(|((id, _), _)| *id == first.0);
         for (address, status) in own.map(|((_, at), status)| (at.clone(), status.clone())).collect::<Vec<_>>() {
@@ -54,14 +56,16 @@ impl Node {
     }
 
     /// Applies health statuses of another node. A starting node also keeps them, because their instances may come later.
-    pub(super) fn receive_statuses(&mut self, now: Now, from: NodeId, told: &[InstanceHealth]) {
+    pub(super) fn receive_statuses(&mut self, now: Now, from: NodeId, reported: &[InstanceHealth]) {
         let mut cause = Cause::Told(from, None);
         if self.is_starting() {
-            told.iter().for_each(|one| self.status_sync.keep(one.clone()));
+            for one in reported {
+                self.status_sync.keep(one.clone());
+            }
             cause = Cause::Loaded;
         }
         self.change(now, cause, |registry| {
-            for InstanceHealth { publication, address, status } in told {
+            for InstanceHealth { publication, address, status } in reported {
                 if let Some((service, client)) = registry.numbers(&publication.service, &publication.client) {
                     registry.set_health_status((service, client, address.clone()), status);
                 }

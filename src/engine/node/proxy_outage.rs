@@ -1,7 +1,8 @@
 //! Tells a failed proxy from a dead client behind it (decision 60).
 //!
-//! Both end a connection in the same way. But a proxy takes the connections of several providers with it. So the node waits a
-//! moment after the first one. The others may be at other nodes, which report them.
+//! A node sees the same broken connection in both cases. The difference is that a failed proxy breaks the connections of several
+//! providers at once. So the node waits a moment before it removes the instances of the first one. The other providers may be
+//! connected to other nodes, which report their broken connections to this one.
 
 use compact_str::CompactString;
 use roster_model::{ClientId, Millis, Tick};
@@ -20,7 +21,7 @@ const CONNECTIONS_PER_PROCESS: usize = 8;
 pub(super) struct Provider {
     /// Its SDK, the address that it names as its own, and the IP address of its instance.
     machine: [CompactString; 3],
-
+    /// The port of its instance.
     port: u16,
     /// A process may publish one port through Dubbo, and another one through Spring Cloud.
     is_dubbo: bool,
@@ -43,7 +44,8 @@ impl Provider {
         Some(Self { machine: [attributes.agent.clone(), attributes.host.clone(), ip], port, is_dubbo })
     }
 
-    /// Whether this connection and the `others` can belong to one process.
+    /// Whether this connection and all `others` can belong to one process: they are few, have the same SDK and machine,
+    /// and publish the same port (Dubbo may have its own). If so, their breaking together is no sign of a failed proxy.
     fn may_share_process(&self, others: &[Self]) -> bool {
         let differs = |other: &Self| {
             other.machine != self.machine || (other.is_dubbo == self.is_dubbo && other.port != self.port)
@@ -72,8 +74,9 @@ impl ProxyOutages {
         matches!(self.0.get(client.host_port().0.into()), Some(ProxyState::Failed))
     }
 
-    /// Notes a broken connection of this node (`is_local`) or of another one. If the proxy has failed, returns the clients of this
-    /// node that it took with it.
+    /// Records a connection that broke behind a proxy, at this node (`is_local`) or at another one. The proxy counts as
+    /// failed once connections of different processes have broken. Then this returns the local clients that waited for
+    /// the verdict, including this one, and otherwise nothing.
     pub(super) fn record(&mut self, now: Tick, client: &ClientId, provider: Provider, is_local: bool) -> Vec<ClientId> {
         let proxy = CompactString::from(client.host_port().0);
         let due = self.0.due(proxy.clone()).unwrap_or(now + CORRELATION_MILLIS);
@@ -81,7 +84,9 @@ impl ProxyOutages {
             Some(ProxyState::Suspect { providers, waiting }) => (providers, waiting, false),
             known => (Vec::new(), Vec::new(), known.is_some()),
         };
-        waiting.extend(is_local.then(|| client.clone()));
+        if is_local {
+            waiting.push(client.clone());
+        }
         if has_failed || !provider.may_share_process(&providers) {
             self.0.add(proxy, ProxyState::Failed, now + OUTAGE_MILLIS);
             return waiting;
@@ -91,7 +96,8 @@ impl ProxyOutages {
         Vec::new()
     }
 
-    /// Returns the clients behind one proxy whose connections broke alone. They are dead.
+    /// Forgets one proxy whose timer is due. If that proxy did not fail, returns the local clients whose connections
+    /// broke behind it: they are dead. The result may be empty although more timers are due.
     pub(super) fn pop_dead(&mut self, now: Tick) -> Vec<ClientId> {
         match self.0.pop_due(now) {
             Some((_, ProxyState::Suspect { waiting, .. })) => waiting,
@@ -99,6 +105,7 @@ impl ProxyOutages {
         }
     }
 
+    /// When the wait for a second broken connection, or an outage, ends next.
     pub(super) fn next_due(&self) -> Option<Tick> {
         self.0.next_due()
     }

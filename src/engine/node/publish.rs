@@ -4,7 +4,8 @@
 
 use compact_str::format_compact;
 use roster_model::{
-    Cause, ClientId, HybridTime, Instance, InstanceId, Now, Publication, Published, Requester, ServiceKey, SteadyTime,
+    Cause, ClientId, ClusterVersion, HybridTime, Instance, InstanceId, Now, Publication, Published, Requester,
+    ServiceKey, SteadyTime,
 };
 
 use crate::{
@@ -39,28 +40,30 @@ pub enum WriteOperation {
 }
 
 impl WriteOperation {
-    /// Whether it says what the client publishes from now on.
+    /// Whether the operation is a registration, and not a heartbeat or a deregistration.
     pub fn is_registration(&self) -> bool {
         matches!(self, Self::Register(_) | Self::RegisterBeating(_))
     }
 }
 
 impl Input {
-    /// A registration, heartbeat or deregistration.
+    /// Builds the input for a registration, heartbeat or deregistration, without a named requester.
     pub fn write(client: ClientId, service: ServiceKey, what: WriteOperation) -> Self {
         Self::Write(Write { client, service, what, by: None })
     }
 
-    /// Deregisters the client's instances, possibly on behalf of an operator.
+    /// Builds the input that deregisters a client's instances of a service. `by` is recorded as the cause.
     pub fn deregister(client: ClientId, service: ServiceKey, by: Requester) -> Self {
         Self::Write(Write { client, service, what: WriteOperation::Deregister, by: Some(Box::new(by)) })
     }
 }
 
 impl Node {
-    /// Changes what a client publishes for a service. If the client is known by its address, this node owns it from now on.
+    /// Applies a registration, heartbeat or deregistration, and ends the overrides of instances that it removes. This
+    /// node becomes the owner if the client uses HTTP. If the client may have left during a pause of this node, the
+    /// write is returned unapplied in [`Reply::InDoubt`].
     pub(super) fn write(&mut self, now: Now, write: Write) -> Result<Reply, NodeError> {
-        self.wake(now);
+        self.detect_pause(now);
         if self.registry.connected(&write.client).is_ok_and(|client| self.is_in_doubt(client)) {
             return Ok(Reply::InDoubt(Box::new(write)));
         }
@@ -95,6 +98,7 @@ impl Node {
         mut content: Published,
         beating: bool,
     ) -> Result<Reply, NodeError> {
+        self.require_version(ClusterVersion::of_service(&service.namespace, &service.group, &service.name))?;
         let published = self.generate_ids(now, service, content.instances_mut());
         let rank = self.rank(now, client, service, &content);
         let is_batch = matches!(content, Published::Batch(_));
@@ -115,7 +119,8 @@ impl Node {
         Ok(Reply::Done)
     }
 
-    /// The rank of a registration. A later connection outranks an earlier one, whenever their requests arrive.
+    /// The rank of a new registration, which decides what lists show if two clients publish the same address. It is the
+    /// time at which the client connected, raised above all known publications of these addresses.
     fn rank(&self, now: Now, id: &ClientId, service: &ServiceKey, content: &Published) -> SteadyTime {
         let client = self.registry.client_no(id);
         let connected = self.steady_time(client.map_or(now.tick, |client| self.registry.client(client).since));
@@ -127,6 +132,8 @@ impl Node {
         others.iter().map(|other| other.publication.rank.next()).fold(rank, SteadyTime::max)
     }
 
+    /// Removes what a client publishes for a service, and replies whether there was anything. An HTTP client is removed
+    /// with its last publication, unless it subscribes. Fails if a gRPC client is no longer connected.
     fn deregister(
         &mut self,
         now: Now,
@@ -140,7 +147,7 @@ impl Node {
         }
         let Some(numbers) = self.registry.numbers(service, client) else { return Ok(Reply::Deregistered(false)) };
         if let Cause::Request(_) = cause {
-            self.remember_left(now, client, service);
+            self.remember_deregistration(now, client, service);
         }
         let (service, client) = numbers;
         let any = self.change(now, cause, |registry| {
@@ -156,11 +163,13 @@ impl Node {
     /// Gives ids to the instances that asked for generated ones, unique in the cluster (Nacos generator `snowflake`). Returns
     /// the time of the registration.
     pub(super) fn generate_ids(&mut self, now: Now, service: &ServiceKey, instances: &mut [Instance]) -> HybridTime {
-        let published = self.clock.lock().give(now, HybridTime::default());
+        let published = self.clock.lock().issue(now, HybridTime::default());
         let node = self.cluster().this.node.0 as u16;
         for (index, instance) in instances.iter_mut().enumerate() {
             if instance.id.is_pending() {
-                let (time, cluster, service) = (published.0, &instance.cluster, service.grouped());
+                let time = published.0;
+                let cluster = &instance.cluster;
+                let service = service.grouped();
                 let id = format_compact!("{time}{node:05}{index:03}#{cluster}#{service}");
                 instance.id = InstanceId::Given(id.into());
             }

@@ -53,7 +53,8 @@ pub struct ListSnapshot {
 }
 
 impl ListSnapshot {
-    /// Whether the service has more than so many instances, and they must be encoded first.
+    /// Whether the list has more than `instances` instances and no cached encoding. Encoding it may then take too long
+    /// for an async task.
     pub fn must_encode(&self, instances: usize) -> bool {
         self.service.as_ref().is_some_and(|(service, view)| view.instances > instances && !service.is_encoded())
     }
@@ -75,11 +76,13 @@ impl Reader {
         }
     }
 
-    /// As long as somebody has the result, the node says which services change ([`Output`](crate::node::Output)).
+    /// Turns on [`Output::ServiceChanged`](crate::node::Output::ServiceChanged) until the returned guard is dropped.
+    /// Without watchers the node saves that work.
     pub fn watch_services(&self) -> Arc<()> {
         self.watched.clone()
     }
 
+    /// Whether a guard from [`Reader::watch_services`] is alive, so that changes of services must be reported.
     pub(super) fn is_watched(&self) -> bool {
         Arc::strong_count(&self.watched) > 1
     }
@@ -94,7 +97,7 @@ impl Reader {
         self.access.read().clone()
     }
 
-    /// Users, roles and permissions, unless they may be old.
+    /// Users, roles and permissions. Fails while this node may lack committed changes.
     pub fn committed_access(&self) -> Result<Arc<AccessRules>, NodeError> {
         self.complete().map(|_| self.access())
     }
@@ -104,7 +107,7 @@ impl Reader {
         self.configs.read().clone()
     }
 
-    /// All configs, unless they may be old.
+    /// All configs. Fails while this node may lack committed changes.
     pub fn committed_configs(&self) -> Result<Configs, NodeError> {
         self.complete().map(|_| self.configs())
     }
@@ -114,11 +117,13 @@ impl Reader {
         self.origins.read().clone()
     }
 
-    /// Whether this node may lack committed changes.
+    /// Whether reads of persistent data are refused, because this node is catching up with Raft or cannot trust its
+    /// store.
     pub(super) fn is_recovering(&self) -> bool {
         self.recovering.load(Ordering::Acquire)
     }
 
+    /// Sets the error with which reads of persistent data fail from now on. None allows them again.
     pub(super) fn set_refusal(&self, refusal: Option<NodeError>) {
         let mut current = self.refusal.write();
         self.recovering.store(refusal.is_some(), Ordering::Release);
@@ -130,7 +135,7 @@ impl Reader {
         &self.views
     }
 
-    /// All services and clients, unless the node may lack some.
+    /// All services and clients. Fails while this node may lack committed changes.
     pub fn complete(&self) -> Result<&Views, NodeError> {
         if self.is_recovering()
             && let Some(refusal) = &*self.refusal.read()
@@ -140,7 +145,8 @@ impl Reader {
         Ok(&self.views)
     }
 
-    /// The services and clients that the node has, unless it is about to catch up. Persistent ones may be missing.
+    /// The services and clients that this node has. Fails while it catches up, but not if its store has failed for
+    /// good. Persistent instances may be missing then.
     pub fn available(&self) -> Result<&Views, NodeError> {
         match self.complete() {
             Err(NodeError::Unavailable(_)) => Ok(&self.views),
@@ -148,24 +154,26 @@ impl Reader {
         }
     }
 
-    /// All namespaces but the default one.
+    /// All created namespaces, without the default one. Fails while this node may lack committed changes.
     pub fn namespaces(&self) -> Result<Arc<Namespaces>, NodeError> {
         self.complete().map(|_| self.namespaces.read().clone())
     }
 
-    /// All switches, unless they may be old.
+    /// All switches. Fails while this node may lack committed changes.
     pub fn committed_switches(&self) -> Result<Arc<Switches>, NodeError> {
         self.complete().map(|_| self.switches())
     }
 
-    /// A service, if it exists. Lists may not show it.
+    /// A service with its current view, even one that exists only because it has subscribers. `None` if it is unknown.
+    /// Fails while this node's data may be incomplete, see [`Self::check_certain`].
     pub fn service(&self, key: &ServiceKey) -> Result<Option<(Arc<Service>, ServiceView)>, NodeError> {
         let found = self.views.find(key).map(Service::with_view);
         self.check_certain(found.as_ref().map(|(_, view)| view))?;
         Ok(found)
     }
 
-    /// A service that lists show, by its group and name in any case.
+    /// Finds a listed service by its group and name, ignoring their ASCII case, as DNS needs. The namespace must match
+    /// exactly. Fails while this node's data may be incomplete.
     pub fn service_in_any_case(
         &self,
         namespace: &str,
@@ -178,7 +186,8 @@ impl Reader {
         Ok(found)
     }
 
-    /// What a client does, if it exists, and the wall clock time when its publications changed last.
+    /// The publications and subscriptions of a client, and the wall clock time at which its publications last changed.
+    /// `None` if it is unknown. Fails only for a persistent client, while this node may lack committed changes.
     pub fn client(&self, now: Now, client: &ClientId) -> Result<Option<(ClientDetail, Millis)>, NodeError> {
         if client.is_persistent() {
             self.complete()?;
@@ -190,18 +199,21 @@ impl Reader {
         }))
     }
 
-    /// The list of a service, for a reader that takes `most` bytes.
+    /// The encoded instance list of a service, which is empty if the service is unknown. Does not apply the service's
+    /// selector. Fails if the list is longer than `max_bytes`, or while this node's data may be incomplete.
     pub fn query(
         &self,
         now: Now,
         service: &ServiceKey,
         selection: Selection,
-        most: usize,
+        max_bytes: usize,
     ) -> Result<EncodedList, NodeError> {
-        self.list(now.tick, &self.snapshot(now, service, None, selection)?, most)
+        self.list(now.tick, &self.snapshot(now, service, None, selection)?, max_bytes)
     }
 
-    /// The same before it is encoded. A `consumer` gets what the selector of the service has for it.
+    /// Takes the instance list of a service with its timestamp, to be encoded by [`Self::list`]. With a `consumer`, the
+    /// selector of the service filters the list for that client. An unknown service gives an empty list. Fails while
+    /// this node's data may be incomplete.
     pub fn snapshot(
         &self,
         now: Now,
@@ -219,23 +231,25 @@ impl Reader {
         Ok(ListSnapshot { service, selection, stamp })
     }
 
-    /// Encodes a list, for a reader that takes `most` bytes.
-    pub fn list(&self, now: Tick, snapshot: &ListSnapshot, most: usize) -> Result<EncodedList, NodeError> {
+    /// Encodes a snapshot, or takes the encoding from the cache. Fails if it is longer than `max_bytes`.
+    pub fn list(&self, now: Tick, snapshot: &ListSnapshot, max_bytes: usize) -> Result<EncodedList, NodeError> {
         let ListSnapshot { service, selection, stamp } = snapshot;
         let encoded = match service {
-            Some((service, view)) => self.views.encoded(now, (service, view), selection, most)?,
+            Some((service, view)) => self.views.encoded(now, (service, view), selection, max_bytes)?,
             None => EncodedHosts::empty(),
         };
         Ok(encoded.stamped(*stamp, self.switches().push_cache()))
     }
 
-    /// Encodes lists for pushes. The node must get the result.
+    /// Encodes the lists of a push task, outside the node's lock. Always pass the returned input to the node, or the
+    /// pushes of that service stall.
     pub fn encode(&self, now: Tick, task: EncodeTask) -> Input {
         Input::Encoded(task.run(now, &self.views))
     }
 
-    /// Refuses all reads of services while this node catches up. If it cannot catch up, it still answers for the ephemeral services
-    /// that it knows.
+    /// Fails if an answer about `service` (`None`: it was not found) could be wrong for lack of committed changes.
+    /// While this node catches up, it always fails. If its persistent data is unavailable for good, listed ephemeral
+    /// services still pass.
     pub fn check_certain(&self, service: Option<&ServiceView>) -> Result<(), NodeError> {
         let is_certain = service.is_some_and(|view| view.listed && view.ephemeral);
         if is_certain { self.available() } else { self.complete() }.map(drop)

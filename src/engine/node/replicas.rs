@@ -8,7 +8,8 @@ use crate::{
 };
 
 impl Node {
-    /// Takes a newer state of a publication from another node.
+    /// Applies a state that has won the merge, from another node or from the journal: updates or removes the replica in
+    /// the registry, and records its version.
     pub(super) fn learn(&mut self, now: Now, state: &PublicationState) {
         let PublicationId { client, service } = &state.id;
         self.correct_ranks(now, state);
@@ -16,13 +17,12 @@ impl Node {
             // Its owner expects its heartbeats.
             self.beats.forget(service, client);
         }
-        // What this node kept of its earlier life is nothing new either.
+        // For the flight recorder, a publication of this node's previous incarnation is loaded data, not a new event.
         let is_kept = state.publication.is_some() && state.owner.node == self.cluster().this.node;
-        let cause = match self.loading.is_some() || is_kept {
-            true => Cause::Loaded,
-            false => {
-                Cause::Told(state.owner.node, state.ended.clone().filter(|_| state.publication.is_none()).map(Box::new))
-            }
+        let cause = if self.loading.is_some() || is_kept {
+            Cause::Loaded
+        } else {
+            Cause::Told(state.owner.node, state.ended.clone().filter(|_| state.publication.is_none()).map(Box::new))
         };
         // A change gets a later revision than the time at which it happened, on every node.
         if !self.clock.lock().is_skewed(now, state.version.heard) {
@@ -37,19 +37,21 @@ impl Node {
                 registry.replicate(client, service, publication.clone())
             })),
             None => {
-                self.remove_copy(now, &state.id, cause);
+                self.remove_replica(now, &state.id, cause);
                 None
             }
         };
-        self.distro.learned(now.tick, state, location, (&self.registry, &mut self.members));
+        self.distro.record_replica(now.tick, state, location, &self.registry, &mut self.members);
         if let Some(before) = overridden {
-            let (cause, at) = (Cause::Told(state.owner.node, None), Some(state.version.time));
+            let cause = Cause::Told(state.owner.node, None);
+            let at = Some(state.version.time);
             self.change(now, cause, |registry| registry.end_overrides(service, &before, at));
         }
     }
 
-    /// Keeps `state` from hiding the instances of later connections to this node. Their ranks are too low if they come from a
-    /// steady clock that this node has given up since: the others restarted without it, and began a clock of their own.
+    /// Raises the ranks of local gRPC publications that `state` would hide although their clients connected later, and
+    /// replicates them. Ranks are too low if they come from a steady clock that this node has since given up, because
+    /// the other nodes restarted without it.
     fn correct_ranks(&mut self, now: Now, state: &PublicationState) {
         let key = &state.id.service;
         let Some((service, theirs)) = self.registry.find(key).zip(state.publication.as_ref()) else { return };
@@ -65,46 +67,52 @@ impl Node {
         }
     }
 
-    /// Removes a copy, and its client if that has nothing else.
-    pub(super) fn remove_copy(&mut self, now: Now, id: &PublicationId, cause: Cause) {
+    /// Removes a replica from the registry, and also its client if that has no other publications or subscriptions.
+    pub(super) fn remove_replica(&mut self, now: Now, id: &PublicationId, cause: Cause) {
         let Some(client) = self.registry.client_no(&id.client) else { return };
         let service = self.registry.find(&id.service);
         self.change(now, cause, |registry| {
-            service.map(|service| registry.deregister(service, client));
+            if let Some(service) = service {
+                registry.deregister(service, client);
+            }
             registry.disconnect_idle(client);
         });
     }
 
-    /// Follows the publications that the last change removed or overwrote. `by_client`: whether a client of this node did that.
+    /// Applies the rules for moving clients to the publications that the last change removed or overwrote: names their
+    /// successors, and ends their predecessors if a local client made the change (`by_client`).
     pub(super) fn follow_ended(&mut self, now: Now, all: Vec<(ServiceNo, SharedPublisher)>, by_client: bool) {
         for (service, ended) in all {
-            self.distro.name_successor(now.tick, (service, &ended), &self.registry, &mut self.members);
+            self.distro.name_successor(now.tick, service, &ended, &self.registry, &mut self.members);
             if by_client {
                 self.end_predecessors(now, service, &ended);
             }
         }
     }
 
-    /// Removes what the client of `ended` published over an earlier connection.
+    /// Removes the ownerless publications that share an address with `ended`, and that its client made over earlier
+    /// connections. Otherwise their instances would reappear in lists.
     pub(super) fn end_predecessors(&mut self, now: Now, service: ServiceNo, ended: &Publisher) {
-        for id in self.distro.end_replaced(now.tick, (service, ended), &self.registry, &mut self.members) {
-            self.remove_copy(now, &id, Cause::Replaced);
+        for id in self.distro.end_replaced(now.tick, service, ended, &self.registry, &mut self.members) {
+            self.remove_replica(now, &id, Cause::Replaced);
         }
     }
 
-    /// Expects the heartbeats of a publication that this node took over.
+    /// Starts the heartbeat timeout of a publication that this node took over. Does nothing if it needs no heartbeats.
     pub(super) fn watch(&mut self, now: Tick, (service, client): (ServiceNo, ClientNo)) {
         if self.registry.beats(service, client) {
             self.beats.watch(now, service, client, &self.registry);
         }
     }
 
-    /// This node owns a publication of a client known by its address from now on, because the client was heard here.
+    /// Takes over the publication of an HTTP client whose request this node handles, and starts its heartbeat timeout.
+    /// Does nothing if there is no such publication, or this node already owns it.
     pub(super) fn claim(&mut self, now: Now, client: &ClientId, service: &ServiceKey) {
         let Some(location) = self.registry.numbers(service, client) else { return };
-        let (clock, node) = (&mut self.clock, self.members.cluster().this.node);
-        let next = |before: Version| before.heard(clock.lock().give(now, before.heard), node);
-        if self.distro.claim(now.tick, location, (&self.registry, &mut self.members), next) {
+        let clock = &mut self.clock;
+        let node = self.members.cluster().this.node;
+        let next = |before: Version| before.heard(clock.lock().issue(now, before.heard), node);
+        if self.distro.claim(now.tick, location, &self.registry, &mut self.members, next) {
             self.watch(now.tick, location);
         }
     }

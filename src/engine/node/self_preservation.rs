@@ -31,21 +31,25 @@ struct Window {
 }
 
 impl Window {
-    /// A window in which something is held back goes on until nobody has asked for as long as a window lasts.
+    /// When the window closes. Each delayed removal extends it, so that the same instances cannot just expire in the
+    /// next window.
     fn end(&self) -> Tick {
         self.held.map_or(self.since, |(_, last)| last) + limits::SELF_PRESERVATION_WINDOW_MILLIS
     }
 }
 
 impl SelfPreservation {
+    /// Lets at most `share` percent of a service expire within one window. `None` turns self-preservation off.
     pub(super) fn new(share: Option<u8>) -> Self {
         Self { share, ..Self::default() }
     }
 
-    /// Whether `count` of the `total` instances of a service may expire now.
+    /// Whether `count` of the `total` instances of a service may expire now. If so, they are counted against the
+    /// current window. Beyond the allowed share it is false and extends the window, until removals have been held back
+    /// for [`limits::SELF_PRESERVATION_MILLIS`]. Always true if self-preservation is off.
     pub(super) fn allows(&mut self, now: Tick, service: ServiceNo, total: usize, count: usize) -> bool {
         let Some(share) = self.share else { return true };
-        self.forget_some(now);
+        self.forget_expired(now);
         if self.windows.get(service).is_none_or(|window| window.end() <= now) {
             let window = Window { since: now, before: total, gone: 0, held: None };
             self.windows.add(service, window, window.end());
@@ -63,8 +67,8 @@ impl SelfPreservation {
         true
     }
 
-    /// Forgets windows that are over: up to two for each that is added.
-    fn forget_some(&mut self, now: Tick) {
+    /// Checks up to two due windows, and drops those that have closed. So the table shrinks without a timer.
+    fn forget_expired(&mut self, now: Tick) {
         for _ in 0..2 {
             let Some((service, window)) = self.windows.pop_due(now) else { return };
             if window.end() > now {
@@ -112,7 +116,8 @@ mod tests {
 
     #[test]
     fn more_than_the_share_waits_and_then_goes() {
-        let (mut preservation, service) = (SelfPreservation::new(Some(50)), service());
+        let mut preservation = SelfPreservation::new(Some(50));
+        let service = service();
         for gone in 0..5 {
             assert!(preservation.allows(Tick(0), service, 10 - gone, 1), "instance {gone}");
         }
@@ -130,7 +135,8 @@ mod tests {
     /// It was off for good once it had held something back: what came an hour later went at once.
     #[test]
     fn it_holds_again_after_it_held_once() {
-        let (mut preservation, service) = (SelfPreservation::new(Some(50)), service());
+        let mut preservation = SelfPreservation::new(Some(50));
+        let service = service();
         let hour = |hours: u64| Tick(hours * 3_600_000);
         for hours in 0..3 {
             let allowed = (0..10).filter(|gone| preservation.allows(hour(hours), service, 10 - gone, 1)).count();
@@ -161,7 +167,8 @@ mod tests {
 
     #[test]
     fn a_trickle_is_never_held_back() {
-        let (mut preservation, service) = (SelfPreservation::new(Some(10)), service());
+        let mut preservation = SelfPreservation::new(Some(10));
+        let service = service();
         for step in 0..9 {
             assert!(preservation.allows(
                 Tick(step * limits::SELF_PRESERVATION_WINDOW_MILLIS),

@@ -123,7 +123,7 @@ impl Counted {
             self.now = Now { tick: self.now.tick + 500, wall: self.now.wall + 500 };
             for node in self.alive.clone() {
                 let (missed, lacks) = (Vec::new(), Vec::new());
-                let (time, phase, regard) = (self.now.wall, Phase::Serving, MemberState::Up);
+                let (time, phase, receiver_state) = (self.now.wall, Phase::Serving, MemberState::Up);
                 self.hear(
                     node,
                     Message::Heartbeat(Heartbeat {
@@ -132,7 +132,7 @@ impl Counted {
                         wall: time,
                         phase,
                         missed,
-                        regard,
+                        receiver_state,
                         lacks,
                         known: Vec::new(),
                         status_digest: 0,

@@ -9,7 +9,9 @@ use crate::{
 };
 
 impl Node {
-    /// Subscribes a client to a service, and answers with its list.
+    /// Subscribes a client to a service, replacing its previous subscription to it, and replies with the list.
+    /// `clusters` is a comma-separated filter. A non-empty `app` overrides the client's application name for this
+    /// subscription. Fails if the client is disconnected or over its memory limit.
     pub(super) fn subscribe(
         &mut self,
         now: Now,
@@ -26,13 +28,14 @@ impl Node {
         let subscriber = Subscriber { clusters, filter, attributes };
         let (service, client) =
             self.change(now, Cause::Client, |registry| registry.subscribe(client, service, subscriber))?;
-        if !self.members.hears_all() {
+        if !self.members.are_all_current() {
             self.push.plan_refresh(now.tick, service, client);
         }
         Ok(self.answer(now, service, client, selection))
     }
 
-    /// Ends a subscription, and answers with the list of the service.
+    /// Ends a client's subscription to a service, if it has one, and replies with the list. `clusters` filters only
+    /// that reply. Fails if the client is disconnected.
     pub(super) fn unsubscribe(
         &mut self,
         now: Now,
@@ -49,7 +52,8 @@ impl Node {
         Ok(Reply::Snapshot(ListSnapshot { service, selection, stamp }))
     }
 
-    /// A client without a connection is removed with its last subscription, unless it publishes something.
+    /// Removes a subscription. A client without a connection is removed with its last subscription, unless it publishes
+    /// something.
     pub(super) fn end_subscription(&mut self, now: Now, service: ServiceNo, client: ClientNo) {
         self.change(now, Cause::Client, |registry| {
             registry.unsubscribe(service, client);
@@ -59,7 +63,7 @@ impl Node {
         });
     }
 
-    /// Some of the subscribers that have not acknowledged a change yet.
+    /// One batch of the subscribers that have not acknowledged a revision later than `before`. A drain waits for them.
     pub(super) fn unacked(&self, service: &ServiceKey, before: HybridTime, after: Option<ClientNo>) -> Reply {
         let Some(service) = self.registry.find(service) else { return Reply::Unacked(Vec::new(), None) };
         let (late, next) = self.push.unacked(service, before, after);
@@ -67,7 +71,8 @@ impl Node {
         Reply::Unacked(late.into_iter().filter_map(subscription).collect(), next)
     }
 
-    /// The list that a subscriber is answered with. Later pushes have later stamps.
+    /// Takes the list with which a subscription or a poll is answered. Its timestamp is recorded, because the client
+    /// ignores pushes that do not have a later one.
     pub(super) fn answer(&mut self, now: Now, service: ServiceNo, client: ClientNo, selection: Selection) -> Reply {
         let above = self.push.last_stamp(service, client);
         let stamp = self.registry.stamp(service, above, |floor| self.clock.lock().stamp(now, floor));

@@ -22,13 +22,14 @@ pub(super) enum Receipt {
 /// A service of which some subscribers do not have the newest list.
 #[derive(Debug, Default)]
 struct UnackedService {
-    /// The subscribers that had to be told. Each counts once, however many lists it gets while another one is late.
+    /// The subscribers that needed a push. Each counts once, however many lists it gets while another subscriber is
+    /// late.
     receipts: BTreeMap<ClientNo, Receipt>,
     /// How many of them are awaited.
     awaited: usize,
     /// The revision that is being pushed to all.
     revision: Option<HybridTime>,
-    /// Whether some subscribers were not looked at yet.
+    /// Whether the fan-out has not reached all subscribers yet.
     is_fanning_out: bool,
     /// Whether an event says that acks are awaited.
     is_announced: bool,
@@ -43,27 +44,32 @@ pub(super) struct UnackedServices {
 }
 
 impl UnackedServices {
-    /// A push to all subscribers begins.
+    /// Starts tracking the acks for a push of `revision` to all subscribers.
     pub(super) fn begin(&mut self, service: ServiceNo, revision: HybridTime) {
         let late = self.all.entry(service).or_default();
         if late.revision.is_none() {
-            // The others are about the first lists of new subscribers.
+            // Receipts that are already settled belong to the first lists of new subscribers, not to this change.
             late.receipts.retain(|_, receipt| *receipt == Receipt::Awaited);
         }
-        (late.revision, late.is_fanning_out) = (Some(revision), true);
+        late.revision = Some(revision);
+        late.is_fanning_out = true;
     }
 
-    /// All subscribers were looked at.
+    /// Records that the fan-out has reached all subscribers. Emits `Pushed` once if acks are outstanding, and otherwise
+    /// finishes the measurement.
     pub(super) fn end(&mut self, service: ServiceNo) {
         let Some(late) = self.all.get_mut(&service) else { return };
         late.is_fanning_out = false;
-        if late.awaited > 0 && !std::mem::replace(&mut late.is_announced, true) {
-            self.events.extend(late.revision.map(|revision| (service, EventKind::Pushed { revision })));
+        if late.awaited > 0
+            && !std::mem::replace(&mut late.is_announced, true)
+            && let Some(revision) = late.revision
+        {
+            self.events.push((service, EventKind::Pushed { revision }));
         }
         self.finish(service);
     }
 
-    /// A subscriber has to be told.
+    /// Sets the receipt of a subscriber, and finishes the measurement if no ack is outstanding any more.
     pub(super) fn note(&mut self, service: ServiceNo, client: ClientNo, receipt: Receipt) {
         let late = self.all.entry(service).or_default();
         late.awaited += usize::from(receipt == Receipt::Awaited);
@@ -73,7 +79,8 @@ impl UnackedServices {
         }
     }
 
-    /// Ends the wait for a subscriber, if there is one.
+    /// Stores the final `receipt` of a subscriber whose ack is awaited, which may finish the measurement. Does nothing
+    /// for other subscribers, or for configs.
     pub(super) fn settle(&mut self, topic: Topic, client: ClientNo, receipt: Receipt) {
         if let Topic::Service(service) = topic
             && self.all.get(&service).and_then(|late| late.receipts.get(&client)) == Some(&Receipt::Awaited)
@@ -82,7 +89,8 @@ impl UnackedServices {
         }
     }
 
-    /// Makes the event of a service, unless somebody is still awaited.
+    /// Emits the `Acknowledged` event of a service and stops tracking it, unless acks are outstanding or its fan-out is
+    /// in progress.
     fn finish(&mut self, service: ServiceNo) {
         let Some(late) = self.all.get(&service).filter(|late| late.awaited == 0 && !late.is_fanning_out) else {
             return;
@@ -101,7 +109,7 @@ impl UnackedServices {
         self.events.retain(|(of, _)| *of != service);
     }
 
-    /// Panics unless all who are awaited subscribe, and are counted.
+    /// Panics unless each service's count of awaited acks equals its awaited clients that still subscribe.
     pub(super) fn assert_invariants(&self, subscribes: impl Fn(ServiceNo, ClientNo) -> bool) {
         for (service, late) in &self.all {
             let awaited = late.receipts.iter().filter(|(_, receipt)| **receipt == Receipt::Awaited);

@@ -16,8 +16,8 @@ pub struct Backlog {
 pub struct BacklogFull;
 
 impl Backlog {
-    /// Adds a push, and removes the one that it supersedes. All together may have `budget` bytes, but a single one is always
-    /// accepted.
+    /// Adds a push, and removes the one that it supersedes. Fails if all pushes together would exceed `budget` bytes;
+    /// the superseded one is removed even then. An empty backlog accepts a push of any size.
     pub fn add(&mut self, push: Push, budget: usize) -> Result<(), BacklogFull> {
         if let Some(stale) = push.supersedes.and_then(|number| self.pushes.remove(&number)) {
             self.bytes -= stale.bytes();
@@ -37,7 +37,7 @@ impl Backlog {
         Some(push)
     }
 
-    /// How many wait.
+    /// How many pushes wait.
     #[expect(clippy::len_without_is_empty, reason = "no other crate asks that")]
     pub fn len(&self) -> usize {
         self.pushes.len()

@@ -1,8 +1,8 @@
 //! Lists for pushes are encoded outside the node's lock.
 //!
-//! The push engine gives out an [`EncodeTask`] with an immutable view of the service. The runtime runs it on any thread and brings
-//! back the [`EncodedPushes`], in any order. The service may have changed meanwhile. Then the lists are still pushed, with the
-//! stamp of their view, so that a service that changes all the time is pushed too.
+//! The push engine gives out an [`EncodeTask`] with an immutable view of the service. The runtime runs it on any thread
+//! and brings back the [`EncodedPushes`], in any order. The service may have changed meanwhile. Then the lists are
+//! still pushed, with the stamp of their view, so that a service that changes all the time is pushed too.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -34,6 +34,7 @@ pub(super) struct ListSource {
 }
 
 impl ListSource {
+    /// Takes a snapshot of a service, and issues the timestamp for its lists.
     pub(super) fn new(now: Now, service: ServiceNo, registry: &Registry, clock: &SharedClock) -> Self {
         let stamp = registry.stamp(service, None, |floor| clock.lock().stamp(now, floor));
         let (service, view) = registry.shared(service);
@@ -48,7 +49,7 @@ pub(super) enum Recipients {
     One,
     /// The next subscribers of a fan-out.
     Next,
-    /// Its last ones.
+    /// The last subscribers of a fan-out.
     Last,
 }
 
@@ -63,11 +64,12 @@ pub struct EncodedPushes {
     burst: Burst,
     recipients: Recipients,
     subscribers: Vec<(ClientNo, Arc<Subscription>)>,
-    /// The lists of the first subscribers.
+    /// The list of each subscriber, in the same order. Shorter than `subscribers` if [`TASK_BYTES`] was reached.
     lists: Vec<ListResult>,
 }
 
 impl EncodeTask {
+    /// A task that encodes the lists of those `clients` that were subscribers when `source` was taken.
     pub(super) fn new(source: ListSource, clients: &[ClientNo], burst: Burst, recipients: Recipients) -> Self {
         // Whoever subscribed since then got a newer list in the response.
         let subscription = |client: &ClientNo| Some((*client, source.view.subscribers.get(client)?.clone()));
@@ -80,14 +82,17 @@ impl EncodeTask {
         self.0.source.view.instances
     }
 
-    /// Encodes the lists.
+    /// Encodes the list of each subscriber, once for all subscribers with the same selection. Stops at [`TASK_BYTES`];
+    /// the remaining subscribers get a later task. Call it outside the node's lock.
     pub(crate) fn run(mut self, now: Tick, views: &Views) -> Box<EncodedPushes> {
         let EncodedPushes { source: ListSource { service, view, lists: by_selection, .. }, subscribers, lists, .. } =
             &mut *self.0;
         if subscribers.is_empty() {
             return self.0;
         }
-        let (mut earlier, mut by_content, mut bytes) = (std::mem::take(by_selection), BTreeMap::new(), 0);
+        let mut earlier = std::mem::take(by_selection);
+        let mut by_content = BTreeMap::new();
+        let mut bytes = 0;
         for (_, subscription) in subscribers.iter() {
             if bytes >= TASK_BYTES {
                 break;
@@ -110,7 +115,9 @@ impl EncodeTask {
 }
 
 impl PushEngine {
-    /// Pushes the lists of a task to those of its subscribers that still need them.
+    /// Takes the result of an [`EncodeTask`], appends its pushes and size warnings to `out`, and continues the fan-out.
+    /// Skips subscribers that already have this list or a newer one, or cannot accept its size. Those that the task did
+    /// not reach, or that subscribed again, are rescheduled.
     pub(crate) fn encoded<O: From<Push> + From<LargeList>>(
         &mut self,
         now: Now,
@@ -120,25 +127,26 @@ impl PushEngine {
     ) {
         self.encode_tasks -= 1;
         let Some(service) = registry.number_of(&pushes.source.service) else { return };
-        let (topic, is_current) =
-            (Topic::Service(service), registry.revision_of(service) == pushes.source.view.revision);
+        let topic = Topic::Service(service);
+        let is_current = registry.revision_of(service) == pushes.source.view.revision;
         let mut warning = None;
         for (place, (client, subscription)) in pushes.subscribers.iter().enumerate() {
-            let (client, above) = (*client, self.last_stamp(service, *client).unwrap_or(Millis::MAX));
+            let client = *client;
+            let above = self.last_stamp(service, client).unwrap_or(Millis::MAX);
             // A subscriber that has a newer list is part of the push to all that followed the change.
             if (!is_current && above >= pushes.source.stamp) || !self.is_free(topic, client, pushes.burst) {
                 continue;
             }
             let is_same = registry.subscriber(service, client).is_some_and(|now| Arc::ptr_eq(&now, subscription));
             let Some(list) = pushes.lists.get(place).filter(|_| is_same && self.enabled) else {
-                self.mark(PushTask::Subscriber(topic, client), pushes.burst, now.tick);
+                self.schedule(PushTask::Subscriber(topic, client), pushes.burst, now.tick);
                 if !registry.client(client).id.is_address() {
-                    self.late.note(service, client, Receipt::Awaited);
+                    self.acks.note(service, client, Receipt::Awaited);
                 }
                 continue;
             };
             let list = self.readable(now.tick, (service, client, subscription), list, registry, &mut warning);
-            let sent = list.and_then(|list| Some((list, self.send_list(now.tick, (topic, client), list, &pushes)?)));
+            let sent = list.and_then(|list| Some((list, self.send_list(now.tick, topic, client, list, &pushes)?)));
             let stamp = match sent {
                 Some(_) if is_current => registry.stamp(service, Some(above), |floor| clock.lock().stamp(now, floor)),
                 _ => pushes.source.stamp,
@@ -147,13 +155,15 @@ impl PushEngine {
             self.answered(service, client, stamp);
             let Some((list, (number, supersedes))) = sent else {
                 // If it is still awaited, it has this list already.
-                self.late.settle(topic, client, Receipt::Confirmed);
+                self.acks.settle(topic, client, Receipt::Confirmed);
                 continue;
             };
-            let (service, list) = (pushes.source.service.key.clone(), list.clone().stamped(stamp, self.cache));
+            let service = pushes.source.service.key.clone();
+            let list = list.clone().stamped(stamp, self.cache);
             #[cfg(feature = "failpoints")]
             let list = roster_wire::EncodedList { hosts: crate::failpoints::hosts(&service, list.hosts), ..list };
-            let (client, clusters) = (subscription.client.id.clone(), subscription.subscriber.clusters.clone());
+            let client = subscription.client.id.clone();
+            let clusters = subscription.subscriber.clusters.clone();
             out.push(
                 Push { client, number, supersedes, content: PushContent::List { service, clusters, list } }.into(),
             );
@@ -168,7 +178,8 @@ impl PushEngine {
         self.end_turn(now.tick, topic, pushes.burst, pushes.recipients);
     }
 
-    /// The list, unless it is too long for its subscriber. Sets `warning` if it nearly is.
+    /// Returns the list, unless it exceeds the subscriber's message limit. Then the push is counted as oversized, and
+    /// its ack as missed. May set `warning` if the list exceeds half that limit.
     fn readable<'a>(
         &mut self,
         now: Tick,
@@ -184,23 +195,26 @@ impl PushEngine {
         }
         // Over UDP nobody is sent long lists anyway.
         if !subscription.client.id.is_address() {
-            *warning = self.large.warning(now, (service, subscription), bytes, registry).or(warning.take());
-            let (key, limit) = (&registry.service(service).key, subscription.client.attributes().message_limit());
+            *warning = self.large.warning(now, service, subscription, bytes, registry).or(warning.take());
+            let key = &registry.service(service).key;
+            let limit = subscription.client.attributes().message_limit();
             let room = || room_for_hosts(key, &subscription.subscriber.clusters, limit);
             readable = readable.filter(|_| bytes <= limit / 2 || bytes <= room());
             if readable.is_none() {
-                self.late.note(service, client, Receipt::Missed);
+                self.acks.note(service, client, Receipt::Missed);
             }
         }
         self.counts.oversized += u64::from(readable.is_none());
         readable
     }
 
-    /// Like [`PushEngine::send`], for a list.
+    /// Records the push of a list as in flight, and returns its number and that of the previous push. `None` if the
+    /// same list is already in flight or acknowledged.
     fn send_list(
         &mut self,
         now: Tick,
-        (topic, client): (Topic, ClientNo),
+        topic: Topic,
+        client: ClientNo,
         list: &EncodedHosts,
         pushes: &EncodedPushes,
     ) -> Option<(PushNo, Option<PushNo>)> {
@@ -208,12 +222,13 @@ impl PushEngine {
         if delivery.in_flight.as_ref().is_some_and(|in_flight| in_flight.fingerprint == list.fingerprint) {
             return None;
         }
-        // The ack of a UDP push may never come: news overtake it, and nobody knows whether it arrived.
+        // The ack of a UDP push may never come. So a newer list replaces the push, and it stays unknown which list the
+        // client has.
         if delivery.in_flight.is_some() {
             delivery.forget_content();
             self.end_in_flight(topic, client);
         }
-        let numbers = self.send(now, (topic, client), (list.fingerprint, pushes.source.view.revision), pushes.burst)?;
+        let numbers = self.send(now, topic, client, list.fingerprint, pushes.source.view.revision, pushes.burst)?;
         self.counts.empty += u64::from(list.count == 0);
         if let Some(pace) = self.paces.get_mut(&topic) {
             pace.sent(list.hosts.len());

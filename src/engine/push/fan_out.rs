@@ -4,7 +4,7 @@ use roster_model::Tick;
 
 use crate::{
     push::{
-        PushEngine, PushTask,
+        PushEngine, PushSettings, PushTask,
         encode::{ListSource, Recipients},
         pace::{Burst, PushPace},
     },
@@ -18,8 +18,8 @@ const HOST_BYTES: usize = 384;
 /// About the bytes of a push that tells of a changed config.
 const CONFIG_PUSH_BYTES: usize = 256;
 
-/// A fan-out in progress: a topic is being pushed to all its subscribers, some at a time. After each turn the topic is marked
-/// again, so other topics get their turn in between.
+/// A fan-out in progress: a topic is being pushed to all its subscribers, some at a time. After each turn the topic is
+/// marked again, so other topics get their turn in between.
 #[derive(Debug, Default)]
 pub(super) struct FanOut {
     /// The state of the service that it pushes, between two turns.
@@ -36,14 +36,15 @@ pub(super) struct FanOut {
 
 impl PushEngine {
     /// Whether a push to all subscribers is still to begin.
-    pub(super) fn is_marked(&self, topic: Topic) -> bool {
+    pub(super) fn is_fan_out_scheduled(&self, topic: Topic) -> bool {
         match self.fan_outs.get(&topic) {
             Some(fan_out) => fan_out.later.is_some(),
-            None => self.marks.get(PushTask::All(topic)).is_some(),
+            None => self.scheduled.get(PushTask::All(topic)).is_some(),
         }
     }
 
-    /// The push of a topic to all subscribers. It begins now if there is none, unless it waits for more changes.
+    /// Returns the fan-out of a topic that is in progress, or starts one. `None` if the push is expensive and was
+    /// rescheduled to merge more changes.
     pub(super) fn fan_out(
         &mut self,
         now: Tick,
@@ -63,30 +64,32 @@ impl PushEngine {
         };
         let cost = (bytes * registry.count_subscribers(topic)) as u64;
         if let Some(later) = pace.and_then(|pace| pace.postpone(now, burst, cost, &self.settings)) {
-            self.mark(PushTask::All(topic), burst, later);
+            self.schedule(PushTask::All(topic), burst, later);
             return None;
         }
-        self.paces.insert(topic, PushPace::after(now, cost, &self.settings));
+        let window = self.queue_delay.min(self.settings.window_max).max(self.settings.window);
+        self.paces.insert(topic, PushPace::after(now, cost, &PushSettings { window, ..self.settings }));
         if let Topic::Service(service) = topic {
             // The new list may be shorter.
             self.large.services.remove(&service);
-            self.late.begin(service, registry.revision_of(service));
+            self.acks.begin(service, registry.revision_of(service));
         }
         let fan_out = FanOut { weight: 1 + bytes / PUSH_BYTES, ..FanOut::default() };
         Some(self.fan_outs.entry(topic).or_insert(fan_out))
     }
 
-    /// These recipients have got their pushes. A fan-out goes on or ends.
+    /// Finishes one batch of pushes. Schedules the next batch of the fan-out or, after the last batch, a push for the
+    /// changes that came meanwhile.
     pub(super) fn end_turn(&mut self, now: Tick, topic: Topic, burst: Burst, recipients: Recipients) {
         match recipients {
             Recipients::One => {}
-            Recipients::Next => self.mark(PushTask::All(topic), burst, now),
+            Recipients::Next => self.schedule(PushTask::All(topic), burst, now),
             Recipients::Last => {
                 if let Topic::Service(service) = topic {
-                    self.late.end(service);
+                    self.acks.end(service);
                 }
                 if let Some(later) = self.fan_outs.remove(&topic).and_then(|fan_out| fan_out.later) {
-                    self.mark(PushTask::All(topic), later, self.due(now, topic));
+                    self.schedule(PushTask::All(topic), later, self.due(now, topic));
                 }
             }
         }

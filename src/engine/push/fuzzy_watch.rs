@@ -1,7 +1,7 @@
 //! Fuzzy watch: pushes the names of services or configs that match a pattern.
 //!
-//! A client names a pattern. It first hears of all names that match, and then of each that appears or disappears. The log has
-//! only names. Whether a name exists is read when the message is made, so a late message is never wrong.
+//! A client names a pattern. It first hears of all names that match, and then of each that appears or disappears. The
+//! log has only names. Whether a name exists is read when the message is made, so a late message is never wrong.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -39,14 +39,14 @@ pub(crate) struct FuzzyWatches {
     woken: u64,
     /// The scan of the watches that is in progress: the newest change at its start, and its cursor.
     waking: Option<(u64, (Arc<NamePattern>, ClientNo))>,
-    /// Clients that have something to hear, or to answer.
+    /// Clients with a message to send or an ack timeout to check.
     due: DelayedTasks<ClientNo, ()>,
 }
 
 /// Names that are compared with a pattern in the time of one push.
 const COMPARED: usize = 16;
 
-/// What watchers are told of.
+/// The data from which fuzzy watch notifications are built.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct WatchedSource<'a> {
     /// All services.
@@ -58,6 +58,7 @@ pub(crate) struct WatchedSource<'a> {
 }
 
 impl WatchedSource<'_> {
+    /// Whether a name exists now, is absent, or is hidden from a user with this visibility.
     fn known(&self, visibility: &Visibility, name: &WatchedName) -> ClientKnowledge {
         match name {
             _ if !self.rules.shows(visibility, name) => ClientKnowledge::Hidden,
@@ -69,13 +70,14 @@ impl WatchedSource<'_> {
 }
 
 impl FuzzyWatches {
-    /// Without watchers.
+    /// An empty table of fuzzy watches.
     pub(crate) fn new(settings: PushSettings) -> Self {
         Self { settings, ..Self::default() }
     }
 
-    /// A client watches a pattern from now on. It then hears of the names that [`FuzzyWatches::differ`] names. An `initial`
-    /// request waits for the end of that.
+    /// Starts or renews a client's watch of a pattern. The names that the client lacks follow through
+    /// [`FuzzyWatches::differ`]. An `initial` request also gets a final message when it has all of them. Fails if the
+    /// client or its user has too many patterns.
     pub(crate) fn watch(
         &mut self,
         client: ClientNo,
@@ -86,10 +88,10 @@ impl FuzzyWatches {
         let own = self.watchers.get(&client).map(|watcher| &watcher.patterns);
         let is_new = own.is_none_or(|own| !own.contains_key(pattern));
         // A user gets three quarters of what the others leave.
-        let has_share =
+        let is_quota_used =
             self.owned.get(&visibility).copied().unwrap_or_default() >= 3 * (limits::PATTERNS - self.owners.len());
         let is_full = own.is_some_and(|own| own.len() >= limits::PATTERNS_PER_CLIENT)
-            || (has_share && !self.owners.contains_key(pattern));
+            || (is_quota_used && !self.owners.contains_key(pattern));
         if is_new && is_full {
             return Err(RegistryError::TooManyPatterns);
         }
@@ -104,7 +106,8 @@ impl FuzzyWatches {
         Ok(())
     }
 
-    /// The client differs from this node in these names. `last` if there are no more.
+    /// Queues names about which the client and this node disagree, to be sent after one window. `last` says that no
+    /// more follow for this request.
     pub(crate) fn differ(
         &mut self,
         now: Tick,
@@ -120,7 +123,8 @@ impl FuzzyWatches {
         }
     }
 
-    /// Cancels a fuzzy watch.
+    /// Ends a client's watch of a pattern, if it has one. The pattern stops counting against the quota when its last
+    /// watcher leaves.
     pub(crate) fn cancel(&mut self, client: ClientNo, pattern: &Arc<NamePattern>) {
         let Some(watcher) = self.watchers.get_mut(&client) else { return };
         if watcher.patterns.remove(pattern).is_none() {
@@ -142,21 +146,21 @@ impl FuzzyWatches {
         }
     }
 
-    /// A client is gone.
+    /// Cancels all fuzzy watches of a disconnected client.
     pub(crate) fn forget(&mut self, client: ClientNo) {
         while let Some(pattern) = self.watchers.get(&client).and_then(|one| one.patterns.keys().next().cloned()) {
             self.cancel(client, &pattern);
         }
     }
 
-    /// A name appeared or disappeared.
+    /// Logs that a name appeared or disappeared. `name` is called only if there are watchers.
     pub(crate) fn changed(&mut self, name: impl FnOnce() -> WatchedName) {
         if !self.watches.is_empty() {
             self.log.add(name());
         }
     }
 
-    /// Handles an ack.
+    /// Handles a client's ack or refusal of a notification, and schedules its next message.
     pub(crate) fn acked(&mut self, now: Tick, client: ClientNo, number: PushNo, success: bool) {
         if let Some(watcher) = self.watchers.get_mut(&client) {
             watcher.end_in_flight(now, number, success, &self.settings);
@@ -171,7 +175,8 @@ impl FuzzyWatches {
         if self.woken < self.log.last() { Some(Tick(0)) } else { self.due.next_due() }
     }
 
-    /// Makes the messages that are due, some at a time.
+    /// Handles ack timeouts, and appends one batch of the due fuzzy watch notifications to `out`. `number` allocates
+    /// their push numbers.
     pub(crate) fn poll<O: From<Push>>(
         &mut self,
         now: Tick,
@@ -193,10 +198,11 @@ impl FuzzyWatches {
             watcher.time_out(now, &self.settings);
             let visibility = watcher.visibility.clone();
             let known = |name: &WatchedName| watched.known(&visibility, name);
-            while let Some(news) = watcher.next(now, &self.log, known, &mut cost) {
-                let (client, number) = (watched.registry.client(client).id.clone(), number());
-                watcher.sent.insert(number, (now, news.clone()));
-                out.push(Push { client, number, supersedes: None, content: PushContent::Names(news) }.into());
+            while let Some(update) = watcher.next(now, &self.log, known, &mut cost) {
+                let client = watched.registry.client(client).id.clone();
+                let number = number();
+                watcher.sent.insert(number, (now, update.clone()));
+                out.push(Push { client, number, supersedes: None, content: PushContent::Names(update) }.into());
             }
             if let Some(due) = watcher.due(now, &self.log, &self.settings) {
                 self.due.add(client, (), due);
@@ -205,7 +211,8 @@ impl FuzzyWatches {
         steps::count(cost);
     }
 
-    /// Wakes some clients of the next pattern, if a changed name matches it.
+    /// Advances the scan of all watches by one batch: schedules clients of the next pattern if a changed name matches
+    /// it. Adds the work done to `cost`.
     fn wake_some(&mut self, now: Tick, cost: &mut usize) {
         let (until, after) = self.waking.take().unzip();
         let until = until.unwrap_or(self.log.last());
@@ -214,19 +221,21 @@ impl FuzzyWatches {
             self.woken = until;
             return;
         };
-        let (mut compared, mut last) = (0, ClientNo::LAST);
+        let mut compared = 0;
+        let mut last = ClientNo::LAST;
         // Reads changes after `until` too. A name that changes again moves to the end of the log.
         if self.log.after(self.woken).inspect(|_| compared += 1).any(|(_, name)| pattern.matches(name)) {
             for (_, client) in rest.take_while(|(of, _)| of == pattern).take(limits::PUSHES_PER_POLL - *cost) {
                 self.due.add(*client, (), now);
-                (*cost, last) = (*cost + 1, *client);
+                *cost += 1;
+                last = *client;
             }
         }
         *cost += 1 + compared / COMPARED;
         self.waking = Some((until, (pattern.clone(), last)));
     }
 
-    /// Panics when the watches contradict themselves.
+    /// Panics if the index of patterns, the watchers and the timers disagree.
     pub(crate) fn assert_invariants(&self) {
         let own = self.watchers.iter().flat_map(|(client, one)| one.patterns.keys().map(|of| (of.clone(), *client)));
         assert_eq!(self.watches, own.collect(), "patterns and watchers know each other");

@@ -33,7 +33,7 @@ pub(super) struct FuzzyWatcher {
     pub(super) patterns: BTreeMap<Arc<NamePattern>, InitialSync>,
     /// The last change in the log that was read for this client.
     read: u64,
-    /// Names that the client has to hear of apart from the log. It knows them.
+    /// Names to send as single changes, apart from the log: failed notifications, and names that the client must drop.
     again: BTreeSet<WatchedName>,
     /// Messages without an ack, and when they were sent.
     pub(super) sent: BTreeMap<PushNo, (Tick, FuzzyUpdate)>,
@@ -57,50 +57,61 @@ pub(super) struct InitialSync {
 }
 
 impl FuzzyWatcher {
-    /// One that hears of later changes than `read`.
+    /// A watcher without patterns that receives the changes after number `read` in the log.
     pub(super) fn new(read: u64) -> Self {
-        let (patterns, again, sent) = (BTreeMap::new(), BTreeSet::new(), BTreeMap::new());
+        let patterns = BTreeMap::new();
+        let again = BTreeSet::new();
+        let sent = BTreeMap::new();
         Self { visibility: Visibility::Nothing, patterns, read, again, sent, retry: Retry::NAMES, paused: Tick(0) }
     }
 
-    /// The client asks again for all names of a pattern.
+    /// Starts or restarts the synchronization of all names that match a pattern, at the client's request.
     pub(super) fn ask(&mut self, pattern: &Arc<NamePattern>, initial: bool, log: &NameLog) {
         let answer = self.patterns.entry(pattern.clone()).or_default();
         answer.initial |= initial;
-        (answer.batches, answer.complete, answer.asked) = (0, false, log.last());
+        answer.batches = 0;
+        answer.complete = false;
+        answer.asked = log.last();
     }
 
-    /// Adds names in which the client differs from this node. `last` if there are no more.
+    /// Queues names about which the client and this node disagree. `last` says that no more follow for this request.
+    /// Does nothing if the client does not watch the pattern.
     pub(super) fn differ(&mut self, pattern: &NamePattern, names: Vec<WatchedName>, last: bool) {
         let Some(answer) = self.patterns.get_mut(pattern) else { return };
         answer.waiting.extend(names);
         answer.complete |= last;
     }
 
-    /// When there is something to do.
+    /// When the next message can be sent or an ack times out, whichever is first. `None` if the watcher is idle.
     pub(super) fn due(&self, now: Tick, log: &NameLog, settings: &PushSettings) -> Option<Tick> {
         let overdue = self.sent.values().map(|(at, _)| *at + settings.ack_timeout).min();
-        let next = (self.sent.len() < IN_FLIGHT && self.has_news(log)).then_some(now.max(self.paused));
+        let next = (self.sent.len() < IN_FLIGHT && self.has_updates(log)).then_some(now.max(self.paused));
         [overdue, next].into_iter().flatten().min()
     }
 
-    fn has_news(&self, log: &NameLog) -> bool {
+    /// Whether there may be something to send: unread changes, retries, or the rest of a synchronization.
+    fn has_updates(&self, log: &NameLog) -> bool {
         self.read < log.last()
             || !self.again.is_empty()
             || self.patterns.iter().any(|(pattern, answer)| !answer.waiting.is_empty() || self.ends(pattern, answer))
     }
 
-    /// Whether the client has acknowledged all names of the answer, and waits for its end.
+    /// Whether [`FuzzyUpdate::Complete`] must be sent for a pattern: the client has acknowledged all names of its
+    /// initial synchronization, and no message about it is in flight.
     fn ends(&self, pattern: &Arc<NamePattern>, answer: &InitialSync) -> bool {
-        let is_about = |news: &FuzzyUpdate| match news {
+        let is_about = |update: &FuzzyUpdate| match update {
             FuzzyUpdate::Exist { pattern: of, .. } | FuzzyUpdate::Complete(of) => of == pattern,
             FuzzyUpdate::Changed { .. } => false,
         };
         let all_sent = answer.initial && answer.complete && answer.waiting.is_empty();
-        all_sent && !self.sent.values().any(|(_, news)| is_about(news))
+        all_sent && !self.sent.values().any(|(_, update)| is_about(update))
     }
 
-    /// The next message, if there is something to tell and the client keeps up. `steps` grows with the work.
+    /// Takes the next notification for the client: retries first, then logged changes, then the names of a
+    /// synchronization. `known` says whether a name exists for this client. Adds the work done to `steps`.
+    ///
+    /// `None` if there is nothing to send, during a backoff, with too many unacknowledged messages, or when `steps` has
+    /// reached its limit.
     pub(super) fn next(
         &mut self,
         now: Tick,
@@ -146,32 +157,33 @@ impl FuzzyWatcher {
         ended.map(|(pattern, _)| FuzzyUpdate::Complete(pattern.clone()))
     }
 
-    /// The client answered a message.
+    /// Handles the client's answer to a message. A refused message is queued again; an ack of the final message ends
+    /// the initial synchronization.
     pub(super) fn end_in_flight(&mut self, now: Tick, number: PushNo, success: bool, settings: &PushSettings) {
-        let Some((_, news)) = self.sent.remove(&number) else { return };
+        let Some((_, update)) = self.sent.remove(&number) else { return };
         if !success {
-            self.fail(now, number, news, settings);
+            self.fail(now, number, update, settings);
             return;
         }
         self.retry.succeed();
-        if let FuzzyUpdate::Complete(pattern) = news
+        if let FuzzyUpdate::Complete(pattern) = update
             && let Some(answer) = self.patterns.get_mut(&pattern)
         {
             answer.initial = false;
         }
     }
 
-    /// Handles messages without an ack.
+    /// Treats all messages whose ack is overdue as failed, so that they are sent again.
     pub(super) fn time_out(&mut self, now: Tick, settings: &PushSettings) {
         let overdue = self.sent.extract_if(.., |_, (at, _)| *at + settings.ack_timeout <= now);
         let overdue: Vec<_> = overdue.collect();
-        for (number, (_, news)) in overdue {
-            self.fail(now, number, news, settings);
+        for (number, (_, update)) in overdue {
+            self.fail(now, number, update, settings);
         }
     }
 
-    /// Tells it again after a pause, unless the client failed too often. Then it has to ask again.
-    fn fail(&mut self, now: Tick, number: PushNo, news: FuzzyUpdate, settings: &PushSettings) {
+    /// Queues the content of a failed message again, and pauses the watcher. Gives up after too many failures in a row.
+    fn fail(&mut self, now: Tick, number: PushNo, update: FuzzyUpdate, settings: &PushSettings) {
         // Messages that were sent together fail together. They count once.
         if now >= self.paused {
             match self.retry.fail(settings, number, 0) {
@@ -179,17 +191,22 @@ impl FuzzyWatcher {
                 None => return self.give_up(),
             }
         }
-        match news {
+        match update {
             FuzzyUpdate::Exist { pattern, names, .. } => self.differ(&pattern, names, false),
             FuzzyUpdate::Complete(_) => {}
-            FuzzyUpdate::Changed { name, .. } => drop(self.again.insert(name)),
+            FuzzyUpdate::Changed { name, .. } => {
+                self.again.insert(name);
+            }
         }
     }
 
+    /// Drops all queued and unacknowledged messages. The client catches up when it next asks for its patterns.
     fn give_up(&mut self) {
         self.again.clear();
         self.sent.clear();
-        self.patterns.values_mut().for_each(|answer| *answer = InitialSync::default());
+        for answer in self.patterns.values_mut() {
+            *answer = InitialSync::default();
+        }
     }
 }
 

@@ -13,7 +13,7 @@ impl PushEngine {
         for ((topic, client), delivery) in &self.deliveries {
             let is_wanted = match *topic {
                 Topic::Service(service) => registry.subscriber(service, *client).is_some(),
-                Topic::Config(config) => registry.listened(config).listeners.contains_key(client),
+                Topic::Config(config) => registry.listener_namespace(config, *client).is_some(),
             };
             assert!(is_wanted, "a delivery has its subscription");
             if let Some(in_flight) = &delivery.in_flight {
@@ -28,7 +28,7 @@ impl PushEngine {
         assert_eq!(self.flights.len(), in_flight, "nothing else is in flight");
         assert!(self.udp_flights.iter().all(|(number, client)| self.flights.get((*client, *number)).is_some()));
         self.flights.assert_invariants();
-        self.late.assert_invariants(|service, client| registry.subscriber(service, client).is_some());
-        self.marks.assert_invariants();
+        self.acks.assert_invariants(|service, client| registry.subscriber(service, client).is_some());
+        self.scheduled.assert_invariants();
     }
 }

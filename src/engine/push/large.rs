@@ -1,7 +1,7 @@
 //! Lists that are too long for their subscribers, or soon will be.
 //!
-//! SDKs that get a message above their limit reconnect again and again. So operators are warned when a list has half the length
-//! that one of its subscribers accepts, and again when it is too long.
+//! SDKs that get a message above their limit reconnect again and again. So operators are warned when a list has half
+//! the length that one of its subscribers accepts, and again when it is too long.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -36,10 +36,11 @@ pub struct AffectedSubscribers {
 }
 
 impl LargeList {
-    /// How many subscribers get this list, and by SDK those for whom it is too long or soon will be. Looks at all subscribers,
-    /// so do not call it under the node's lock.
+    /// Returns how many subscribers get this list and, by SDK, those for which it exceeds half their message limit.
+    /// Scans all subscribers, so do not call it under the node's lock.
     pub fn outgrown(&self) -> (usize, BTreeMap<CompactString, AffectedSubscribers>) {
-        let (mut subscribers, mut outgrown) = (0, BTreeMap::new());
+        let mut subscribers = 0;
+        let mut outgrown = BTreeMap::new();
         for subscription in self.view.subscribers.values().filter(|one| one.subscriber.filter == self.filter) {
             subscribers += 1;
             // A client that polls reads lists of any length.
@@ -68,35 +69,39 @@ impl fmt::Display for LargeList {
 pub(super) struct LargeLists {
     /// The services whose last list was large.
     pub(super) services: BTreeSet<ServiceNo>,
-    /// When operators were warned that a list of a service has more bytes than this.
+    /// For each service and each threshold in bytes, when operators were last warned that a list exceeds it.
     warned: BTreeMap<ServiceNo, BTreeMap<usize, Tick>>,
 }
 
 impl LargeLists {
-    /// A warning for operators, if a list of `bytes` is nearly too long for a subscriber and they do not know it.
+    /// A warning for operators if a list of `bytes` exceeds half or all of a subscriber's message limit. Also marks the
+    /// service as large, and remembers the warning. `None` if the list is shorter, or if they were warned of that
+    /// threshold recently.
     pub(super) fn warning(
         &mut self,
         now: Tick,
-        (service, subscription): (ServiceNo, &Subscription),
+        service: ServiceNo,
+        subscription: &Subscription,
         bytes: usize,
         registry: &Registry,
     ) -> Option<LargeList> {
         let limit = subscription.client.attributes().message_limit();
-        let mut is_news = false;
+        let mut should_warn = false;
         for threshold in [limit / 2, limit].into_iter().filter(|threshold| bytes > *threshold) {
             self.services.insert(service);
             let warned = self.warned.entry(service).or_default();
             if warned.get(&threshold).is_none_or(|last| now.since(*last) >= limits::LARGE_LIST_REMINDER_MILLIS) {
                 warned.insert(threshold, now);
-                is_news = true;
+                should_warn = true;
             }
         }
-        is_news.then(|| {
+        should_warn.then(|| {
             let (service, view) = registry.shared(service);
             LargeList { service: service.key.clone(), bytes, filter: subscription.subscriber.filter.clone(), view }
         })
     }
 
+    /// Drops the state of a removed service, whose number may be reused.
     pub(super) fn forget(&mut self, service: ServiceNo) {
         self.services.remove(&service);
         self.warned.remove(&service);

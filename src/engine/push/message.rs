@@ -19,11 +19,11 @@ pub struct Push {
     pub number: PushNo,
     /// The push before this one in the same subscription. If it still waits, it need not be sent.
     pub supersedes: Option<PushNo>,
-    /// What it tells.
+    /// The list or notification to send.
     pub content: PushContent,
 }
 
-/// What a push tells.
+/// The payload of a push.
 #[derive(Clone, Debug)]
 #[expect(missing_docs, reason = "described with the variants")]
 pub enum PushContent {
@@ -45,7 +45,7 @@ impl Push {
         Some(ServiceInfo { service, clusters, list })
     }
 
-    /// About the memory that it takes.
+    /// The approximate size of the payload, for the budget of a backlog. A shared list counts in full.
     pub(super) fn bytes(&self) -> usize {
         match &self.content {
             PushContent::List { list, .. } => list.hosts.len(),

@@ -1,10 +1,10 @@
 //! Decides which subscriber gets which list when (Nacos `NamingSubscriberServiceV2Impl` with `PushDelayTask` and
 //! `PushExecuteTask`).
 //!
-//! A change only marks the service. Its state is read when the push is made, so a slow subscriber gets only the newest list.
-//! The first change of a quiet service is pushed at once, and later ones merge for a while. Each subscription has at most one
-//! push without an ack. A push that fails is repeated until it is acked, replaced or not wanted any more; a UDP push is
-//! repeated once. An acked list is not sent again. Lists are encoded outside the node's lock (`encode.rs`).
+//! A change only marks the service. Its state is read when the push is made, so a slow subscriber gets only the newest
+//! list. The first change of a quiet service is pushed at once, and later ones merge for a while. Each subscription has
+//! at most one push without an ack. A push that fails is repeated until it is acked, replaced or not wanted any more; a
+//! UDP push is repeated once. An acked list is not sent again. Lists are encoded outside the node's lock (`encode.rs`).
 
 mod ack_latency;
 mod backlog;
@@ -81,39 +81,43 @@ pub struct PushCounts {
     pub large_lists: usize,
 }
 
+/// A scheduled push of a topic: to all its subscribers, or to one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum PushTask {
     All(Topic),
     Subscriber(Topic, ClientNo),
 }
 
-/// Marks, and pushes without an ack.
+/// Schedules pushes, and tracks each until it is acknowledged.
 #[derive(Debug, Default)]
 pub(crate) struct PushEngine {
     settings: PushSettings,
-    marks: DelayedTasks<PushTask, Burst>,
+    /// How long requests wait at this node. Changes are merged for at least as long, up to the longest window.
+    pub(crate) queue_delay: Millis,
+    /// The scheduled pushes, each with the changes that were merged into it.
+    scheduled: DelayedTasks<PushTask, Burst>,
     fan_outs: BTreeMap<Topic, FanOut>,
     /// How many [`EncodeTask`]s are not answered yet.
     encode_tasks: usize,
     deliveries: BTreeMap<(Topic, ClientNo), Delivery>,
     /// Pushes without an ack, due at their timeout: at most one of each subscription.
     flights: DelayedTasks<(ClientNo, PushNo), Topic>,
-    /// Those over UDP. Their acks contain only the number.
+    /// The recipients of unacknowledged UDP pushes, because a UDP ack contains only the number of the push.
     udp_flights: BTreeMap<PushNo, ClientNo>,
-    late: UnackedServices,
+    acks: UnackedServices,
     paces: BTreeMap<Topic, PushPace>,
     large: LargeLists,
     refreshes: Refreshes,
     last_number: u64,
     counts: PushCounts,
-    /// Whether operators allow pushes. Marks wait meanwhile.
+    /// Whether operators allow pushes. Scheduled pushes wait while this is false.
     enabled: bool,
     /// How long clients may use a list without asking again.
     cache: Millis,
 }
 
 impl PushEngine {
-    /// Without subscribers.
+    /// A push engine without subscribers, with the default switches.
     pub(crate) fn new(settings: PushSettings) -> Self {
         let switches = Switches::default();
         Self { settings, enabled: switches.pushes(), cache: switches.push_cache(), ..Self::default() }
@@ -125,27 +129,28 @@ impl PushEngine {
         self.cache = cache;
     }
 
-    /// The counts so far.
+    /// The counters of pushes since the start, and the current number of large lists, for metrics.
     pub(crate) fn counts(&self) -> PushCounts {
         PushCounts { large_lists: self.large.services.len(), ..self.counts }
     }
 
-    /// How many services and subscribers wait for a push.
+    /// The number of scheduled pushes. A push to all subscribers counts once, and pushes in flight do not count.
     pub(crate) fn pending(&self) -> usize {
-        self.marks.len()
+        self.scheduled.len()
     }
 
     /// When [`PushEngine::poll`] has something to do.
     pub(crate) fn next_due(&self) -> Option<Tick> {
-        let marks = self.marks.next_due().filter(|_| self.may_push());
-        [marks, self.flights.next_due(), self.refreshes.next_due()].into_iter().flatten().min()
+        let scheduled = self.scheduled.next_due().filter(|_| self.may_push());
+        [scheduled, self.flights.next_due(), self.refreshes.next_due()].into_iter().flatten().min()
     }
 
+    /// Whether pushes are enabled, and not too many encode tasks are outstanding.
     fn may_push(&self) -> bool {
         self.enabled && self.encode_tasks < limits::PUSHES_PER_POLL
     }
 
-    /// Follows a change of the registry.
+    /// Reacts to a change of the registry: schedules pushes, or adds or drops the state of a subscription.
     pub(crate) fn note(&mut self, now: Tick, change: Change, registry: &Registry) {
         match change {
             Change::ServiceChanged(service) => self.changed(now, Topic::Service(service), registry),
@@ -153,24 +158,24 @@ impl PushEngine {
             Change::ClientSubscribed { service, client, first } => {
                 let by_udp = registry.client(client).id.is_address();
                 let retry = if by_udp { Retry::Udp { failed: None } } else { Retry::LIST };
-                self.subscribed(now, (Topic::Service(service), client), retry, first);
+                self.subscribed(now, Topic::Service(service), client, retry, first);
             }
             // The client says what it has, and is answered what changed. So it needs no first push.
             Change::ClientListens { config, client } => {
-                self.subscribed(now, (Topic::Config(config), client), Retry::CONFIG, false);
+                self.subscribed(now, Topic::Config(config), client, Retry::CONFIG, false);
             }
             Change::ClientUnsubscribed { service, client } => self.unsubscribed(Topic::Service(service), client),
             Change::ClientIgnores { config, client } => self.unsubscribed(Topic::Config(config), client),
             Change::ServiceRemoved(service) => {
                 self.forget(Topic::Service(service));
-                self.late.forget(service);
+                self.acks.forget(service);
                 self.large.forget(service);
             }
             Change::ConfigForgotten(config) => self.forget(Topic::Config(config)),
             // What a client publishes has the labels that selectors compare.
             Change::ClientChanged { client, .. } | Change::ClientDeregistered { client, .. } => {
                 for service in registry.selecting(client) {
-                    self.mark(PushTask::Subscriber(Topic::Service(service), client), Burst::at(now), now);
+                    self.schedule(PushTask::Subscriber(Topic::Service(service), client), Burst::at(now), now);
                 }
             }
             Change::ClientConnected
@@ -181,28 +186,33 @@ impl PushEngine {
         }
     }
 
+    /// Schedules a push of a changed topic to all its subscribers. If a fan-out is in progress, the change waits for
+    /// its end.
     fn changed(&mut self, now: Tick, topic: Topic, registry: &Registry) {
         if let Some(fan_out) = self.fan_outs.get_mut(&topic) {
             Burst::at(now).add_to(&mut fan_out.later);
         } else if registry.count_subscribers(topic) > 0 {
-            self.mark(PushTask::All(topic), Burst::at(now), self.due(now, topic));
+            self.schedule(PushTask::All(topic), Burst::at(now), self.due(now, topic));
         }
     }
 
-    /// Plans a push. It merges with one that is planned already.
-    fn mark(&mut self, task: PushTask, burst: Burst, due: Tick) {
-        self.marks.merge(task, burst, due, Burst::merge);
+    /// Schedules a push for the changes in `burst`. If the same task is already scheduled, the two merge and the
+    /// earlier time wins.
+    fn schedule(&mut self, task: PushTask, burst: Burst, due: Tick) {
+        self.scheduled.merge(task, burst, due, Burst::merge);
     }
 
-    /// The subscribers of a topic after `after`.
+    /// The subscribers of a topic with their delivery states, by client number. Starts behind `after`, or at the first
+    /// for `None`.
     fn subscribers(&self, topic: Topic, after: Option<ClientNo>) -> impl Iterator<Item = (ClientNo, &Delivery)> {
         let start = after.map_or(Bound::Included((topic, ClientNo::FIRST)), |after| Bound::Excluded((topic, after)));
         let found = self.deliveries.range((start, Bound::Included((topic, ClientNo::LAST))));
         found.map(|((_, client), delivery)| (*client, delivery))
     }
 
-    /// Checks one page of subscribers, and skips those over UDP. Returns those that have acknowledged no revision after `before`.
-    /// Each comes with the time of the change that is in flight to it. The second value is the cursor of the next page.
+    /// Checks one batch of the subscribers behind `after`, except UDP ones. Returns those that have acknowledged no
+    /// revision later than `before`, each with the time of the change in flight to it, if any. The second value is the
+    /// next `after`, or `None` at the end.
     pub(crate) fn unacked(
         &self,
         service: ServiceNo,
@@ -215,56 +225,62 @@ impl PushEngine {
         (late.collect(), some.get(limits::PUSHES_PER_POLL - 1).map(|(last, _)| *last))
     }
 
+    /// Drops the scheduled push, the pacing and the fan-out of a removed topic, whose number may be reused.
     fn forget(&mut self, topic: Topic) {
-        self.marks.remove(PushTask::All(topic));
+        self.scheduled.remove(PushTask::All(topic));
         self.paces.remove(&topic);
         self.fan_outs.remove(&topic);
     }
 
-    /// A subscriber got a list with this stamp as a response. Pushes get later ones.
+    /// Records that a subscriber got a list with this timestamp, so that later pushes get greater ones.
     pub(crate) fn answered(&mut self, service: ServiceNo, client: ClientNo, stamp: Millis) {
         if let Some(delivery) = self.deliveries.get_mut(&(Topic::Service(service), client)) {
             delivery.stamp = delivery.stamp.max(stamp);
         }
     }
 
-    /// The stamp of the last list that a subscriber got.
+    /// The timestamp (`lastRefTime`) of the last list for a subscriber, or 0 before the first. `None` if the client
+    /// does not subscribe.
     pub(crate) fn last_stamp(&self, service: ServiceNo, client: ClientNo) -> Option<Millis> {
         self.deliveries.get(&(Topic::Service(service), client)).map(|delivery| delivery.stamp)
     }
 
-    /// When to push a change that happens at `now`.
+    /// When to push a change that happens at `now`: at once, or at the end of the merge window after the topic's last
+    /// push.
     fn due(&self, now: Tick, topic: Topic) -> Tick {
         self.paces.get(&topic).map_or(now, |pace| pace.due(now))
     }
 
-    fn subscribed(&mut self, now: Tick, (topic, client): (Topic, ClientNo), retry: Retry, first: bool) {
+    /// Creates or resets the delivery state of a subscription. If it is the `first` one of this client to the topic,
+    /// also schedules an initial push.
+    fn subscribed(&mut self, now: Tick, topic: Topic, client: ClientNo, retry: Retry, first: bool) {
         let delivery = self.deliveries.entry((topic, client)).or_insert_with(|| Delivery::new(retry));
-        // Another filter: what was sent or acknowledged under the old one says nothing of the new.
+        // The filter may have changed, so what was sent or acknowledged before says nothing about the new list.
         delivery.forget_content();
         self.end_in_flight(topic, client);
-        self.late.settle(topic, client, Receipt::Confirmed);
+        self.acks.settle(topic, client, Receipt::Confirmed);
         if first {
-            // Nacos also pushes what it just answered; inside the window, so that the answer comes first.
+            // Nacos also pushes the list that it has just returned. Wait one window, so that the response comes first.
             let due = now + self.settings.window;
-            self.mark(PushTask::Subscriber(topic, client), Burst::at(now), due);
+            self.schedule(PushTask::Subscriber(topic, client), Burst::at(now), due);
         }
     }
 
+    /// Drops all state of an ended subscription: its push in flight, its scheduled push and its refresh.
     fn unsubscribed(&mut self, topic: Topic, client: ClientNo) {
         self.end_in_flight(topic, client);
-        self.late.settle(topic, client, Receipt::Missed);
+        self.acks.settle(topic, client, Receipt::Missed);
         self.deliveries.remove(&(topic, client));
         self.refreshes.planned.remove((topic, client));
-        self.marks.remove(PushTask::Subscriber(topic, client));
+        self.scheduled.remove(PushTask::Subscriber(topic, client));
     }
 
-    /// Which changes were pushed and acknowledged since the last call.
+    /// Takes the events for the flight recorder: which changes were pushed and acknowledged since the last call.
     pub(crate) fn take_events(&mut self) -> Vec<(ServiceNo, EventKind)> {
-        std::mem::take(&mut self.late.events)
+        std::mem::take(&mut self.acks.events)
     }
 
-    /// Ends a push without an ack.
+    /// Stops waiting for the ack of a subscription's push in flight, and returns that push.
     fn end_in_flight(&mut self, topic: Topic, client: ClientNo) -> Option<InFlight> {
         let in_flight = self.deliveries.get_mut(&(topic, client))?.in_flight.take()?;
         self.flights.remove((client, in_flight.number));
@@ -272,7 +288,7 @@ impl PushEngine {
         Some(in_flight)
     }
 
-    /// A number for a push that is made elsewhere.
+    /// Allocates a push number for a fuzzy watch notification, so that it collides with no other push.
     pub(crate) fn take_number(&mut self) -> PushNo {
         self.last_number += 1;
         PushNo(self.last_number)
@@ -283,8 +299,10 @@ impl PushEngine {
         self.udp_flights.get(&number).copied()
     }
 
-    /// Handles an ack. Without a number (from the Node SDK) it is for the oldest push to the client. Returns the time from the
-    /// change to the ack, or None if nothing waited for it.
+    /// Handles a client's answer to a push. Without a number (from the Node SDK) it is for the oldest push to the
+    /// client. A success releases the changes that waited for it, and a refusal leads to a retry.
+    ///
+    /// Returns the milliseconds from the change to the ack. `None` for a refusal, or if no such push is in flight.
     pub(crate) fn acked(
         &mut self,
         now: Tick,
@@ -296,24 +314,25 @@ impl PushEngine {
         let topic = *self.flights.get(number.map(|number| (client, number)).or_else(oldest)?)?;
         if !success {
             self.counts.refused += 1;
-            self.retry(now, (topic, client), false);
+            self.retry(now, topic, client, false);
             return None;
         }
-        let landed = self.end_in_flight(topic, client)?;
+        let push = self.end_in_flight(topic, client)?;
         let delivery = self.deliveries.get_mut(&(topic, client))?;
-        delivery.acknowledge(&landed);
+        delivery.acknowledge(&push);
         match delivery.pending.take() {
-            Some(burst) => self.mark(PushTask::Subscriber(topic, client), burst, now),
-            None => self.late.settle(topic, client, Receipt::Confirmed),
+            Some(burst) => self.schedule(PushTask::Subscriber(topic, client), burst, now),
+            None => self.acks.settle(topic, client, Receipt::Confirmed),
         }
-        let delay = now.since(landed.since);
+        let delay = now.since(push.since);
         self.counts.acked += 1;
         self.counts.acked_millis += delay;
         self.counts.slowest_ack = self.counts.slowest_ack.max(delay);
         Some(delay)
     }
 
-    /// Makes the pushes that are due, some at a time.
+    /// Handles ack timeouts, and one batch of the pushes that are due. Config notifications go to `out` directly. For
+    /// services `out` gets encode tasks, whose results return through [`PushEngine::encoded`].
     pub(crate) fn poll<O>(&mut self, now: Now, registry: &Registry, clock: &SharedClock, out: &mut Vec<O>)
     where
         O: From<EncodeTask> + From<Push>,
@@ -321,27 +340,31 @@ impl PushEngine {
         for _ in 0..limits::PUSHES_PER_POLL {
             let Some(((client, _), topic)) = self.flights.pop_due(now.tick) else { break };
             self.counts.timed_out += 1;
-            self.retry(now.tick, (topic, client), true);
+            self.retry(now.tick, topic, client, true);
         }
         let mut cost = 0;
         while self.may_push() && cost < limits::PUSHES_PER_POLL {
-            let Some((mark, burst)) = self.marks.pop_due(now.tick) else { break };
+            let Some((task, burst)) = self.scheduled.pop_due(now.tick) else { break };
             let mut source = None;
-            let (topic, mut clients, weight, recipients) = match mark {
+            let (topic, mut clients, weight, recipients) = match task {
                 PushTask::All(topic) => {
                     let Some(&mut FanOut { weight, after, .. }) = self.fan_out(now.tick, topic, burst, registry) else {
                         cost += 1;
                         continue;
                     };
-                    let most = (limits::PUSHES_PER_POLL - cost).div_ceil(weight);
-                    let clients: Vec<_> = self.subscribers(topic, after).take(most).map(|(client, _)| client).collect();
+                    let limit = (limits::PUSHES_PER_POLL - cost).div_ceil(weight);
+                    let clients: Vec<_> =
+                        self.subscribers(topic, after).take(limit).map(|(client, _)| client).collect();
                     let fan_out = self.fan_outs.get_mut(&topic).expect("it has begun");
-                    (fan_out.after, source) = (clients.last().copied(), fan_out.source.take());
-                    let recipients = if clients.len() < most { Recipients::Last } else { Recipients::Next };
+                    fan_out.after = clients.last().copied();
+                    source = fan_out.source.take();
+                    let recipients = if clients.len() < limit { Recipients::Last } else { Recipients::Next };
                     (topic, clients, weight, recipients)
                 }
                 // A push to all subscribers includes this one.
-                PushTask::Subscriber(topic, _) if self.is_marked(topic) => (topic, Vec::new(), 1, Recipients::One),
+                PushTask::Subscriber(topic, _) if self.is_fan_out_scheduled(topic) => {
+                    (topic, Vec::new(), 1, Recipients::One)
+                }
                 PushTask::Subscriber(topic, client) => (topic, vec![client], 1, Recipients::One),
             };
             cost += (clients.len() * weight).max(1);
@@ -356,7 +379,7 @@ impl PushEngine {
                     out.push(task.into());
                 }
                 Topic::Config(config) => {
-                    let push = |client| self.push_config(now.tick, (config, client), burst, registry);
+                    let push = |client| self.push_config(now.tick, config, client, burst, registry);
                     out.extend(clients.into_iter().filter_map(push).map(O::from));
                     self.end_turn(now.tick, topic, burst, recipients);
                 }
@@ -364,21 +387,23 @@ impl PushEngine {
         }
     }
 
-    /// Ends a push that was refused or timed out, and plans the next try.
-    fn retry(&mut self, now: Tick, (topic, client): (Topic, ClientNo), is_timeout: bool) {
-        let Some(landed) = self.end_in_flight(topic, client) else { return };
+    /// Ends a push that was refused or timed out, and schedules another after a backoff, unless the retries are used
+    /// up. A newer change that waited is pushed in any case, and at once after a timeout.
+    fn retry(&mut self, now: Tick, topic: Topic, client: ClientNo, is_timeout: bool) {
+        let Some(push) = self.end_in_flight(topic, client) else { return };
         let Some(delivery) = self.deliveries.get_mut(&(topic, client)) else { return };
-        let (burst, due) = match (delivery.pending.take(), delivery.fail(&self.settings, &landed)) {
+        let (burst, due) = match (delivery.pending.take(), delivery.fail(&self.settings, &push)) {
             (Some(burst), Some(pause)) if !is_timeout => (burst, now + pause),
             // A later change has waited long enough, and is pushed even if the earlier one is given up.
             (Some(burst), _) => (burst, now),
-            (None, Some(pause)) => (Burst::at(landed.since), now + pause),
+            (None, Some(pause)) => (Burst::at(push.since), now + pause),
             (None, None) => return,
         };
-        self.mark(PushTask::Subscriber(topic, client), burst, due);
+        self.schedule(PushTask::Subscriber(topic, client), burst, due);
     }
 
-    /// Whether a subscriber can get a push now. If it must acknowledge another one first, the changes wait for that.
+    /// Whether a subscriber can get a push now: none is in flight, or it uses UDP. If it must acknowledge one first,
+    /// this stores `burst` to be pushed afterwards. False if the subscription has ended.
     fn is_free(&mut self, topic: Topic, client: ClientNo, burst: Burst) -> bool {
         let Some(delivery) = self.deliveries.get_mut(&(topic, client)) else { return false };
         let is_free = delivery.in_flight.is_none() || delivery.retry.is_udp();
@@ -388,28 +413,33 @@ impl PushEngine {
         is_free
     }
 
+    /// Builds the notification that a config changed, and starts waiting for its ack. `None` if the client no longer
+    /// listens, or has already acknowledged this version.
     fn push_config(
         &mut self,
         now: Tick,
-        (config, client): (ConfigNo, ClientNo),
+        config: ConfigNo,
+        client: ClientNo,
         burst: Burst,
         registry: &Registry,
     ) -> Option<Push> {
         let listened = registry.listened(config);
-        let namespace = listened.listeners.get(&client)?.clone();
-        let content = (listened.version, HybridTime::default());
-        let (number, supersedes) = self.send(now, (Topic::Config(config), client), content, burst)?;
+        let namespace = registry.listener_namespace(config, client)?;
+        let (number, supersedes) =
+            self.send(now, Topic::Config(config), client, listened.version, HybridTime::default(), burst)?;
         let client = registry.client(client).id.clone();
         Some(Push { client, number, supersedes, content: PushContent::Config { key: listened.key.clone(), namespace } })
     }
 
-    /// Begins a push of this content. Returns its number, and that of the push before it. None if the subscriber has acked the
-    /// same content.
+    /// Records a push as in flight and starts its ack timeout; the caller builds the message. Returns its number and
+    /// that of the previous push. `None` if the subscriber has already acknowledged the same content.
     fn send(
         &mut self,
         now: Tick,
-        (topic, client): (Topic, ClientNo),
-        (fingerprint, revision): (u64, HybridTime),
+        topic: Topic,
+        client: ClientNo,
+        fingerprint: u64,
+        revision: HybridTime,
         burst: Burst,
     ) -> Option<(PushNo, Option<PushNo>)> {
         let delivery = self.deliveries.get_mut(&(topic, client))?;
@@ -425,7 +455,7 @@ impl PushEngine {
         if delivery.retry.is_udp() {
             self.udp_flights.insert(number, client);
         } else if let Topic::Service(service) = topic {
-            self.late.note(service, client, Receipt::Awaited);
+            self.acks.note(service, client, Receipt::Awaited);
         }
         delivery.in_flight = Some(InFlight { number, fingerprint, revision, since: burst.first });
         self.flights.add((client, number), topic, now + delivery.retry.ack_timeout(&self.settings));

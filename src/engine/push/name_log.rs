@@ -12,6 +12,8 @@ pub(super) struct NameLog {
 }
 
 impl NameLog {
+    /// Records that a name appeared or disappeared. Drops the earlier entry of the same name, or else the oldest entry
+    /// if the log is full.
     pub(super) fn add(&mut self, name: WatchedName) {
         let number = self.last() + 1;
         self.names.insert(number, name.clone());
@@ -24,12 +26,12 @@ impl NameLog {
         }
     }
 
-    /// The number of the last change.
+    /// The number of the newest change. 0 if the log is empty.
     pub(super) fn last(&self) -> u64 {
         self.names.last_key_value().map_or(0, |(number, _)| *number)
     }
 
-    /// The later changes, with their numbers.
+    /// The changes after `number` that are still in the log, with their numbers, the oldest first.
     pub(super) fn after(&self, number: u64) -> impl Iterator<Item = (&u64, &WatchedName)> {
         self.names.range(number + 1..)
     }

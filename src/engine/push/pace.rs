@@ -1,9 +1,9 @@
 //! Debouncing: how long changes of one service are merged before a push.
 //!
-//! The first change of a quiet service is pushed at once. Later ones wait for a window, which is longer if pushes of the
-//! service are expensive. Many changes of such a service at once, for example when a thousand clients reconnect, wait until
-//! none comes for a while, or until the longest window is over. After a long list subscribers get time to read it: the slowest
-//! SDK needs most of a second for 3 MB.
+//! The first change of a quiet service is pushed at once. Later ones wait for a window, which is longer if pushes of
+//! the service are expensive. Many changes of such a service at once, for example when a thousand clients reconnect,
+//! wait until none comes for a while, or until the longest window is over. After a long list subscribers get time to
+//! read it: the slowest SDK needs most of a second for 3 MB.
 
 use roster_model::{Millis, Tick};
 
@@ -25,6 +25,7 @@ impl Burst {
         self.changes = self.changes.saturating_add(later.changes);
     }
 
+    /// A burst of a single change that happens at `now`.
     pub(super) fn at(now: Tick) -> Self {
         Self { first: now, last: now, changes: 1 }
     }
@@ -51,25 +52,28 @@ pub(super) struct PushPace {
 const LONG_BYTES: usize = 1024 * 1024;
 
 impl PushPace {
-    /// After a push to all subscribers with `cost` bytes.
+    /// The pacing after a push to all subscribers with `cost` bytes in total. The merge window grows with the cost,
+    /// between the configured minimum and maximum.
     pub(super) fn after(now: Tick, cost: u64, settings: &PushSettings) -> Self {
         let window = settings.window.saturating_mul(cost) / settings.storm_bytes.max(1);
         Self { pushed: now, window: window.min(settings.window_max).max(settings.window), longest: 0 }
     }
 
-    /// A subscriber got a list of `bytes`.
+    /// Lengthens the window after a long list was sent, so that slow SDKs can read it before the next one.
     pub(super) fn sent(&mut self, bytes: usize) {
         if bytes > LONG_BYTES {
             self.window = self.window.max(bytes as Millis / 1024);
         }
     }
 
-    /// When to push a change that happens at `now`.
+    /// When to push a change that happens at `now`: at once, or at the end of the merge window after the last push.
     pub(super) fn due(&self, now: Tick) -> Tick {
         now.max(self.pushed + self.window)
     }
 
-    /// Until when a push with `cost` bytes waits for more changes. None to make it now.
+    /// Until when to delay a push of `cost` bytes in total, so that more changes of a busy service merge into it.
+    /// `None` to push now: the service was quiet before, the burst is cheap or has ended, or the longest window is
+    /// over.
     pub(super) fn postpone(&self, now: Tick, burst: Burst, cost: u64, settings: &PushSettings) -> Option<Tick> {
         let was_quiet = burst.first >= self.pushed + self.window;
         if was_quiet || cost.saturating_mul(burst.changes) <= settings.storm_bytes {

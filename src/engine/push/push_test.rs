@@ -249,6 +249,19 @@ fn changes_inside_the_window_merge_into_one_push() {
 }
 
 #[test]
+fn a_saturated_node_merges_for_as_long_as_requests_wait() {
+    for (delay, window) in [(20, 100), (600, 600), (9_000, SETTINGS.window_max)] {
+        let mut scene = Scene::settled();
+        scene.engine.queue_delay = delay;
+        scene.register("a", "s", &[1]);
+        let first = only(scene.poll());
+        scene.ack("b", Some(first.number), true);
+        scene.register("a", "s", &[2]);
+        assert_eq!(only(scene.pass(2_000)).0, window);
+    }
+}
+
+#[test]
 fn one_push_is_in_flight_and_the_newest_state_waits_behind_it() {
     let mut scene = Scene::settled();
     scene.register("a", "s", &[1]);

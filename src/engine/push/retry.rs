@@ -1,11 +1,14 @@
 //! Push retries, and the delivery state of one subscription.
 //!
-//! On a stream a push is repeated until the client answers or disconnects. A UDP push is repeated only once: many clients cannot be
-//! reached, and all of them poll anyway.
+//! On a stream a push is repeated until the client answers or disconnects. A UDP push is repeated only once: many
+//! clients cannot be reached, and all of them poll anyway.
 
 use roster_model::{HybridTime, Millis, Tick, limits};
 
 use crate::push::{PushNo, PushSettings, pace::Burst};
+
+/// 2^64 divided by the golden ratio. Multiplying by it scatters consecutive push numbers (Fibonacci hashing).
+const JITTER_MULTIPLIER: u64 = 0x9E37_79B9_7F4A_7C15;
 
 /// A push without an ack.
 #[derive(Debug)]
@@ -26,6 +29,7 @@ pub(super) struct Delivery {
     pub(super) pending: Option<Burst>,
     /// The stamp of the last list. The next one is greater.
     pub(super) stamp: Millis,
+    /// The number of the last push, which the next one supersedes.
     pub(super) last: Option<PushNo>,
     /// The fingerprint of the list that it acked last.
     pub(super) seen: Option<u64>,
@@ -40,23 +44,27 @@ impl Delivery {
         Self { in_flight: None, pending: None, stamp: 0, last: None, seen: None, has, retry }
     }
 
-    pub(super) fn acknowledge(&mut self, landed: &InFlight) {
-        self.seen = Some(landed.fingerprint);
-        self.has = landed.revision;
+    /// Records that the subscriber has the content of a push, and resets its failures.
+    pub(super) fn acknowledge(&mut self, push: &InFlight) {
+        self.seen = Some(push.fingerprint);
+        self.has = push.revision;
         self.retry.succeed();
     }
 
+    /// Forgets which list the subscriber has, so that the next push is sent even if the list is unchanged. Also drops
+    /// the changes that waited for an ack.
     pub(super) fn forget_content(&mut self) {
-        self.retry.begin_anew();
+        self.retry.reset_udp_retry();
         self.seen = None;
         self.pending = None;
     }
 
-    /// Handles a failed push. Returns the pause before the next try. None to give up.
-    pub(super) fn fail(&mut self, settings: &PushSettings, landed: &InFlight) -> Option<Millis> {
+    /// Counts a failed push, and forgets which list the subscriber has. Returns the milliseconds until the retry, or
+    /// `None` to give up.
+    pub(super) fn fail(&mut self, settings: &PushSettings, push: &InFlight) -> Option<Millis> {
         // The client may have the list, and only the ack was lost.
         self.seen = None;
-        self.retry.fail(settings, landed.number, landed.fingerprint)
+        self.retry.fail(settings, push.number, push.fingerprint)
     }
 }
 
@@ -67,8 +75,8 @@ pub(super) enum Retry {
     Stream {
         /// Failures in a row.
         failures: u8,
-        /// How many there may be. None for any number.
-        most: Option<u8>,
+        /// After how many retries to give up. `None` to retry forever.
+        max_retries: Option<u8>,
     },
     /// Over UDP.
     Udp {
@@ -79,10 +87,10 @@ pub(super) enum Retry {
 
 impl Retry {
     /// Lists go over a stream until the client has them.
-    pub(super) const LIST: Self = Self::Stream { failures: 0, most: None };
-    /// The Go SDK sends no ack for configs that it does not listen to any more. Clients ask for changes every few minutes
-    /// anyway.
-    pub(super) const CONFIG: Self = Self::Stream { failures: 0, most: Some(5) };
+    pub(super) const LIST: Self = Self::Stream { failures: 0, max_retries: None };
+    /// The Go SDK sends no ack for configs that it does not listen to any more. Clients ask for changes every few
+    /// minutes anyway.
+    pub(super) const CONFIG: Self = Self::Stream { failures: 0, max_retries: Some(5) };
 
     /// Clients that watch names ask again every few minutes, too.
     pub(super) const NAMES: Self = Self::CONFIG;
@@ -91,7 +99,7 @@ impl Retry {
         matches!(self, Self::Udp { .. })
     }
 
-    /// Timeout for an ack.
+    /// The milliseconds to wait for an ack: from the settings on a stream, and fixed for UDP.
     pub(super) fn ack_timeout(&self, settings: &PushSettings) -> Millis {
         match self {
             Self::Stream { .. } => settings.ack_timeout,
@@ -99,7 +107,7 @@ impl Retry {
         }
     }
 
-    /// The subscriber sent an ack.
+    /// Resets the failures after an ack.
     pub(super) fn succeed(&mut self) {
         match self {
             Self::Stream { failures, .. } => *failures = 0,
@@ -107,24 +115,28 @@ impl Retry {
         }
     }
 
-    /// The next list differs from those that failed. A stream that failed still gets longer pauses.
-    pub(super) fn begin_anew(&mut self) {
+    /// Gives a UDP subscriber its one retry again, for a new list. The backoff of a stream is not reset.
+    pub(super) fn reset_udp_retry(&mut self) {
         if let Self::Udp { failed } = self {
             *failed = None;
         }
     }
 
-    /// Handles a failed push. Returns the pause before the next try. None to give up.
+    /// Counts a failed push. Returns the milliseconds until the retry, or `None` to give up.
     ///
-    /// On a stream the pause doubles. Up to a quarter is added, which depends on the number of the push, so that not all
-    /// subscribers get their next pushes at once.
+    /// On a stream the pause doubles up to a maximum, plus up to a quarter of jitter that depends on `number`. Over UDP
+    /// each list, identified by its `fingerprint`, is retried once, without a pause.
     pub(super) fn fail(&mut self, settings: &PushSettings, number: PushNo, fingerprint: u64) -> Option<Millis> {
         match self {
-            Self::Stream { failures, most } if most.is_some_and(|most| *failures >= most) => None,
+            Self::Stream { failures, max_retries }
+                if max_retries.is_some_and(|max_retries| *failures >= max_retries) =>
+            {
+                None
+            }
             Self::Stream { failures, .. } => {
                 let pause = settings.retry.saturating_mul(1 << (*failures).min(16)).min(settings.retry_max);
                 *failures = failures.saturating_add(1);
-                let spread = number.0.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 32;
+                let spread = number.0.wrapping_mul(JITTER_MULTIPLIER) >> 32;
                 Some(pause + spread % (pause / 4 + 1))
             }
             Self::Udp { failed } => {
@@ -172,7 +184,7 @@ mod tests {
         assert_eq!((fail(1), fail(1)), (Some(0), None));
         assert_eq!((fail(1), fail(2), fail(2)), (Some(0), Some(0), None), "other content has a try of its own");
         assert_eq!(fail(3), Some(0));
-        retry.begin_anew();
+        retry.reset_udp_retry();
         assert_eq!(retry.fail(&SETTINGS, PushNo(7), 3), Some(0));
         retry.succeed();
         assert_eq!(retry.fail(&SETTINGS, PushNo(7), 3), Some(0));
@@ -185,8 +197,8 @@ mod tests {
             |fingerprint| InFlight { number: PushNo(1), fingerprint, revision: HybridTime::default(), since: Tick(0) };
         delivery.acknowledge(&of(1));
         assert_eq!(delivery.seen, Some(1));
-        let landed = of(2);
-        assert!(delivery.fail(&PushSettings::DEFAULT, &landed).is_some());
+        let push = of(2);
+        assert!(delivery.fail(&PushSettings::DEFAULT, &push).is_some());
         assert_eq!(delivery.seen, None, "the refused push may have arrived all the same");
     }
 }

@@ -15,8 +15,8 @@ use crate::{
     task::steps,
 };
 
-/// A service with no more instances is searched without an index, which saves memory.
-const SEARCHED: usize = 32;
+/// A service with at most this many instances is searched without an index, which saves memory.
+const MAX_UNINDEXED: usize = 32;
 
 /// The hash of an address, the client that publishes it, and its place in the publication.
 type AddressEntry = (u32, ClientNo, u32);
@@ -25,14 +25,15 @@ type AddressEntry = (u32, ClientNo, u32);
 #[derive(Clone, Debug, Default)]
 pub(super) struct Addresses(Option<OrdSet<AddressEntry>>);
 
-/// The key is secret, so that clients cannot choose addresses that collide. No result depends on it.
+/// Hashes an address for the index. The key is random, so that clients cannot choose addresses that collide. No result
+/// of a lookup depends on the key.
 fn hash(address: InstanceAddress<'_>) -> u32 {
     static KEY: LazyLock<RandomState> = LazyLock::new(RandomState::new);
     KEY.hash_one(address) as u32
 }
 
 impl Addresses {
-    /// A client publishes `now` instead of `before`.
+    /// Updates the index, if there is one, for a client that publishes `now` instead of `before`.
     fn replace(&mut self, client: ClientNo, before: &[Instance], now: &[Instance]) {
         let Some(entries) = &mut self.0 else { return };
         if before.iter().map(Instance::address).eq(now.iter().map(Instance::address)) {
@@ -46,7 +47,8 @@ impl Addresses {
     }
 }
 
-/// One entry for each address. If a batch repeats an address, lists show its last instance, and the others cost no search anything.
+/// The index entries of a publication, one for each address. If a batch repeats an address, only its last instance is
+/// indexed, because lists show only that one.
 fn entries_of(client: ClientNo, instances: &[Instance]) -> BTreeSet<AddressEntry> {
     let mut last = BTreeMap::new();
     last.extend(instances.iter().map(Instance::address).zip(0..));
@@ -54,10 +56,10 @@ fn entries_of(client: ClientNo, instances: &[Instance]) -> BTreeSet<AddressEntry
 }
 
 impl ServiceView {
-    /// Has the index follow a client that publishes `now` instead of `before`. To be called when `publications` and `instances`
-    /// are up to date.
+    /// Updates the address index for a client that publishes `now` instead of `before`, and builds or drops the index
+    /// as the service grows or shrinks. Call it after updating `publications` and `instances`.
     pub(super) fn index(&mut self, client: ClientNo, before: &[Instance], now: &[Instance]) {
-        if self.instances <= SEARCHED {
+        if self.instances <= MAX_UNINDEXED {
             self.addresses = Addresses::default();
         } else if self.addresses.0.is_some() {
             self.addresses.replace(client, before, now);
@@ -69,7 +71,8 @@ impl ServiceView {
         }
     }
 
-    /// All instances with an address, with their publishers. Of those that one batch repeats, all but the last may be left out.
+    /// All instances with an address, with their publishers. Of those that one batch repeats, all but the last may be
+    /// left out.
     pub(super) fn at<'a>(
         &'a self,
         address: InstanceAddress<'a>,
@@ -77,14 +80,15 @@ impl ServiceView {
         self.at_of_clients(address, ClientNo::FIRST..=ClientNo::LAST)
     }
 
-    /// The same, of these clients only.
+    /// The instances with an address that a range of clients publish, each with its publisher.
     pub(super) fn at_of_clients<'a>(
         &'a self,
         address: InstanceAddress<'a>,
         clients: RangeInclusive<ClientNo>,
     ) -> impl Iterator<Item = (&'a Publisher, &'a Instance)> {
         let hash = hash(address);
-        let (first, last) = ((hash, *clients.start(), 0), (hash, *clients.end(), u32::MAX));
+        let first = (hash, *clients.start(), 0);
+        let last = (hash, *clients.end(), u32::MAX);
         let indexed = self.addresses.0.iter().flat_map(move |entries| entries.range(first..=last));
         let indexed = indexed.filter_map(|(_, client, place)| {
             let publisher = self.publications.get(client)?;
@@ -97,7 +101,7 @@ impl ServiceView {
 
     /// Panics unless the index has each address of each client once.
     pub(super) fn assert_address_invariants(&self) {
-        assert_eq!(self.addresses.0.is_some(), self.instances > SEARCHED, "large services have an index");
+        assert_eq!(self.addresses.0.is_some(), self.instances > MAX_UNINDEXED, "large services have an index");
         let Some(entries) = &self.addresses.0 else { return };
         let published =
             self.publications.iter().flat_map(|(client, publisher)| entries_of(*client, publisher.instances()));
@@ -106,8 +110,8 @@ impl ServiceView {
 }
 
 impl Registry {
-    /// What other clients than `client` publish for a service with the address of one of these instances. Not all of them, if
-    /// very many share an address.
+    /// The publications of other clients than `client` that share an address with one of `instances`. Checks at most
+    /// [`limits::OVERLAPPING`] for each address, to bound the work.
     pub(crate) fn overlapping(
         &self,
         service: ServiceNo,

@@ -1,7 +1,7 @@
 //! Case-insensitive lookup of services, for DNS queries.
 //!
-//! The search jumps through the sorted names: from each name that it meets, it computes the next spelling that could exist. So
-//! it needs no second index, and a few steps in a registry of any size.
+//! The search jumps through the sorted names: from each name that it meets, it computes the next spelling that could
+//! exist. So it needs no second index, and a few steps in a registry of any size.
 
 use std::{
     collections::BTreeMap,
@@ -12,7 +12,7 @@ use std::{
 
 use compact_str::CompactString;
 
-use crate::registry::{Service, Views, views::STRETCH};
+use crate::registry::{Service, Views, views::SCAN_BATCH};
 
 /// What a search in any case found.
 #[derive(Clone, Debug)]
@@ -43,8 +43,8 @@ impl Views {
     }
 }
 
-/// The entries whose key is `key` in any case, in byte order. It gives up after [`STRETCH`] other keys, because the index is
-/// locked meanwhile.
+/// The entries whose key is `key` in any case, in byte order. It gives up after [`SCAN_BATCH`] other keys, because the
+/// index is locked meanwhile.
 fn spellings<'a, V>(
     entries: &'a BTreeMap<CompactString, V>,
     key: &'a str,
@@ -52,7 +52,7 @@ fn spellings<'a, V>(
     let mut from = Some(key.to_ascii_uppercase());
     let mut others = 0;
     iter::from_fn(move || {
-        while others < STRETCH {
+        while others < SCAN_BATCH {
             let (found, value) = entries.range::<str, _>((Included(&*from.take()?), Unbounded)).next()?;
             from = spelling_after(key, found);
             if found.eq_ignore_ascii_case(key) {
@@ -64,9 +64,10 @@ fn spellings<'a, V>(
     })
 }
 
-/// The least spelling of `key` that is greater than `before`.
+/// Among all upper- and lower-case spellings of `key`, the first that sorts after `before`.
 fn spelling_after(key: &str, before: &str) -> Option<String> {
-    let (key, before) = (key.as_bytes(), before.as_bytes());
+    let key = key.as_bytes();
+    let before = before.as_bytes();
     let same = key.iter().zip(before).take_while(|(a, b)| a.eq_ignore_ascii_case(b)).count();
     let last = key.len().checked_sub(1)?;
     let spelled = (0..=same.min(last)).rev().find_map(|at| {

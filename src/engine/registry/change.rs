@@ -9,13 +9,13 @@ use crate::registry::{ClientNo, ConfigNo, ServiceNo, SharedPublisher};
 /// What happened in the registry since the node last asked.
 #[derive(Debug, Default)]
 pub(crate) struct ChangeBatch {
-    /// In their order.
+    /// The changes, in the order in which they happened.
     pub events: Vec<Change>,
     /// Publications that were removed or overwritten.
     pub ended: Vec<(ServiceNo, SharedPublisher)>,
     /// Clients without a connection that have nothing but publications now.
     pub orphaned: Vec<ClientNo>,
-    /// Services with new entries in the history, but the same lists.
+    /// Services with new entries in the history but unchanged lists: watchers must be woken, but no push is needed.
     pub unpushed: Vec<Arc<ServiceKey>>,
 }
 

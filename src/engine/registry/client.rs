@@ -12,9 +12,9 @@ use crate::registry::{Change, ConfigNo, Registry, ServiceNo, number_set::NumberS
 pub struct ClientNo(pub(super) u32);
 
 impl ClientNo {
-    /// Not after any other.
+    /// The smallest number, as a bound for range queries.
     pub(crate) const FIRST: Self = Self(0);
-    /// Not before any other.
+    /// The greatest number, as a bound for range queries.
     pub(crate) const LAST: Self = Self(u32::MAX);
 }
 
@@ -34,13 +34,14 @@ pub struct Client {
 // With the counts of its `Arc` it fills a size class of the allocator.
 const _: () = assert!(2 * size_of::<usize>() + size_of::<Client>() <= 128);
 
+/// The mutable part of a client: what it publishes, subscribes to and listens to.
 #[derive(Clone, Debug)]
 pub(super) struct Activity {
-    /// When what it publishes changed last.
+    /// When a publication of the client last changed.
     pub(super) updated: Tick,
     /// Whether its connection has ended, and only its publications stay.
     is_orphan: bool,
-    /// About the memory that it takes.
+    /// The approximate bytes of the client's publications, subscriptions and config listeners.
     pub(super) kept: usize,
     pub(super) publishes: NumberSet<ServiceNo>,
     pub(super) subscribes: NumberSet<ServiceNo>,
@@ -50,13 +51,15 @@ pub(super) struct Activity {
 
 impl Client {
     pub(super) fn new(now: Tick, number: ClientNo, id: ClientId, attributes: Attributes) -> Self {
-        let (publishes, subscribes, listens) = (NumberSet::new(), NumberSet::new(), NumberSet::new());
+        let publishes = NumberSet::new();
+        let subscribes = NumberSet::new();
+        let listens = NumberSet::new();
         let activity = Activity { updated: now, is_orphan: false, kept: 0, publishes, subscribes, listens };
         let attributes = (attributes != Attributes::default()).then(|| Box::new(attributes));
         Self { id, attributes, since: now, number, activity: Mutex::new(activity) }
     }
 
-    /// How it describes itself.
+    /// What the client reported about itself when it connected.
     pub fn attributes(&self) -> &Attributes {
         static EMPTY: LazyLock<Attributes> = LazyLock::new(Attributes::default);
         self.attributes.as_deref().unwrap_or(&EMPTY)
@@ -67,21 +70,22 @@ impl Client {
         !self.lock().subscribes.is_empty()
     }
 
-    /// What it does now. Take no other lock meanwhile, and hold it for a few steps only.
+    /// Locks the mutable state of the client. Hold the guard only briefly, and take no other lock meanwhile.
     pub(super) fn lock(&self) -> MutexGuard<'_, Activity> {
         self.activity.lock()
     }
 }
 
 impl Registry {
-    /// Adds a client, if it is not there yet. Returns its number.
+    /// Adds a client and returns its number. A known client keeps its number and its old attributes.
     pub(crate) fn connect(&mut self, id: &ClientId, attributes: Attributes) -> ClientNo {
         if let Some(known) = self.client_no(id) {
             return known;
         }
         self.size.persistent_clients += usize::from(id.is_persistent());
         self.size.connected_clients += usize::from(!id.is_address());
-        let (now, views) = (self.now, &self.views);
+        let now = self.now;
+        let views = &self.views;
         let slot = self.clients.insert_with(|slot| {
             let number = ClientNo(u32::try_from(slot).expect("fewer than 2^32 clients"));
             let client = Arc::new(Client::new(now, number, id.clone(), attributes));
@@ -92,8 +96,9 @@ impl Registry {
         ClientNo(slot as u32)
     }
 
-    /// Removes a client, if it is there, with all that it publishes and subscribes to. Nobody finds it any more. If it has very
-    /// much, all of that is removed by [`Registry::expire`], because hundreds of such clients may disconnect at once.
+    /// Removes a client, if it exists, with its publications and subscriptions. Lookups by id fail at once. A client
+    /// with very many entries is cleaned up later, in batches, by [`Registry::expire`], because hundreds of such
+    /// clients may disconnect at once.
     pub(crate) fn disconnect(&mut self, id: &ClientId) {
         let mut index = self.views.change();
         index.subscribers.remove(id);
@@ -110,7 +115,8 @@ impl Registry {
         }
     }
 
-    /// The number of a client that makes a request. A request may be handled after the end of its connection.
+    /// The number of a client that makes a request. Fails if its connection has ended, which can happen while the
+    /// request waits to be handled.
     pub(crate) fn connected(&self, id: &ClientId) -> Result<ClientNo, RegistryError> {
         let client = self.client_no(id).filter(|client| !self.client(*client).lock().is_orphan);
         client.ok_or_else(|| RegistryError::ClientGone(id.clone()))
@@ -127,7 +133,8 @@ impl Registry {
         }
     }
 
-    /// Removes the subscriptions of a client. What it publishes stays until somebody removes it.
+    /// Marks a client as having lost its connection, and removes its subscriptions and config listeners. Its
+    /// publications stay until they are deregistered, for example when their lease ends.
     pub(crate) fn orphan(&mut self, id: &ClientId) {
         if let Some(client) = self.client_no(id) {
             self.client(client).lock().is_orphan = true;
@@ -135,7 +142,9 @@ impl Registry {
         }
     }
 
-    /// Removes some of what a client publishes and subscribes to. [`Registry::expire`] removes the rest.
+    /// Removes one batch of the publications, subscriptions and listeners of a disconnected client, and the client
+    /// itself once nothing is left. An orphan stays, with its publications. [`Registry::expire`] continues with the
+    /// next batch.
     pub(super) fn leave(&mut self, client: ClientNo) {
         let gone = self.shared_client(client);
         // An orphan is still found by its id. What it publishes stays.
@@ -169,8 +178,11 @@ impl Registry {
         self.leave_later(&gone);
     }
 
+    /// Queues a disconnected client for cleanup by [`Registry::expire`]. Clients with instances go first, because
+    /// subscribers still see those instances.
     fn leave_later(&mut self, client: &Client) {
-        let (cause, activity) = (self.cause().clone(), client.lock());
+        let cause = self.cause().clone();
+        let activity = client.lock();
         let has_instances = !activity.is_orphan && !activity.publishes.is_empty();
         let queue = if has_instances { &mut self.leaving_providers } else { &mut self.leaving };
         queue.push_back((client.number, cause));

@@ -10,7 +10,7 @@ use crate::registry::{
     history::ChangeHistory, trace::Trace,
 };
 
-/// A service while it is changed, and what follows its changes.
+/// A locked service during a change, with the history, trace and health statuses that must change with it.
 pub(super) struct ServiceCommit<'a> {
     pub(super) key: &'a Arc<ServiceKey>,
     pub(super) view: &'a mut ServiceView,
@@ -22,26 +22,38 @@ pub(super) struct ServiceCommit<'a> {
 }
 
 impl Registry {
-    /// Changes a service. No reader sees it before the history has the change. The node then wakes those who follow it.
-    /// Readers of the history may see a part of a commit. They can resume from there.
+    /// Runs `change` on a locked service, chooses the site for its callers again, and notes whether subscribers or only
+    /// watchers must be notified.
+    ///
+    /// No reader sees the changed service before the history has the change. Readers of the history may see a part of a
+    /// commit, and can resume from there.
     pub(super) fn commit<T>(&mut self, number: ServiceNo, change: impl FnOnce(&mut ServiceCommit<'_>) -> T) -> T {
         let revision = self.next_revision();
         let Self { services, views, trace, statuses, failover, .. } = self;
         let service = &services[number.slot()];
-        let (key, history, view) = (&service.key, &views.history, &mut *service.lock());
-        let marked = view.marked;
+        let key = &service.key;
+        let history = &views.history;
+        let view = &mut *service.lock();
+        let last_change = view.last_change;
+        let was_failed_over = view.standby_site().is_some();
         let mut commit = ServiceCommit { key, view, revision, history, trace, statuses };
         let result = change(&mut commit);
-        failover.follow(self.now, number, &mut commit, marked);
+        failover.follow(self.now, number, &mut commit, last_change);
+        if view.standby_site().is_some() {
+            views.failed_over.lock().insert(key.clone());
+        } else if was_failed_over {
+            views.failed_over.lock().remove(key);
+        }
         if view.revision == revision {
             self.changes.events.push(Change::ServiceChanged(number));
-        } else if view.marked != marked {
+        } else if view.last_change != last_change {
             self.changes.unpushed.push(key.clone());
         }
         result
     }
 
-    /// Commits what a client publishes for a service from now on. Returns what it published before.
+    /// Replaces a client's publication for a service, or removes it for `None`, and updates the history, health
+    /// statuses and counters. Returns the previous publication.
     pub(super) fn commit_publisher(
         &mut self,
         (number, client): (ServiceNo, ClientNo),
@@ -53,7 +65,7 @@ impl Registry {
             let before = view.replace(client, publisher);
             view.follow_presence(now, before.iter().chain(publisher).flat_map(|publisher| publisher.instances()));
             let forgotten = commit.statuses.follow(view, (number, client));
-            // Callers hear nothing of a reserve that is not in use.
+            // A change at a standby site that is not in use causes no push.
             if before.as_ref().or(publisher).is_none_or(|one| view.sites.shows(&one.client.id)) {
                 view.changed(commit.revision);
             }
@@ -70,10 +82,13 @@ impl Registry {
         let size = |publisher: Option<&SharedPublisher>| {
             publisher.map_or((0, 0), |publisher| (publisher.instances().len(), publisher.publication.content.bytes()))
         };
-        let (removed, added) = (size(before.as_ref()), size(publisher));
-        self.size.instances = self.size.instances + added.0 - removed.0;
+        let (removed, removed_bytes) = size(before.as_ref());
+        let (added, added_bytes) = size(publisher);
+        self.size.instances = self.size.instances + added - removed;
+        self.quota.record(&self.services[number.slot()].key.namespace, added, removed);
         let mut activity = self.client(client).lock();
-        (activity.kept, activity.updated) = (activity.kept + added.1 - removed.1, now);
+        activity.kept = activity.kept + added_bytes - removed_bytes;
+        activity.updated = now;
         drop(activity);
         before
     }

@@ -17,7 +17,8 @@ use crate::registry::{
 };
 
 impl Registry {
-    /// Makes a change that Raft committed.
+    /// Applies a change that Raft committed. Skips the removal of an override that a deregistration has already ended
+    /// on this node.
     pub(crate) fn apply_committed(&mut self, change: CommittedChange) {
         match &change {
             CommittedChange::Gone(key) if self.ended_overrides.remove(key).is_some() => {}
@@ -25,6 +26,7 @@ impl Registry {
         }
     }
 
+    /// Applies a committed change to services, overrides or persistent instances. Ignores other kinds of data.
     pub(super) fn apply_change(&mut self, change: CommittedChange) {
         match change {
             CommittedChange::Put(CommittedValue::Service { service, ephemeral, metadata }) => {
@@ -42,17 +44,21 @@ impl Registry {
                 self.set(number, &key, |_, record| drop(record.clusters.insert(cluster, metadata)));
             }
             CommittedChange::Put(CommittedValue::Override { service, address, value }) => {
-                let (now, number) = (self.now, self.find_or_create(&service));
+                let now = self.now;
+                let number = self.find_or_create(&service);
                 let key = CommittedKey::Override(service, address.clone());
                 self.ended_overrides.remove(&key);
                 self.set(number, &key, |service, record| {
                     let set = record.on_instance(now, service, address);
-                    (set.value, set.heir) = (Some(value), None);
+                    set.value = Some(value);
+                    set.heir = None;
                 });
             }
             CommittedChange::Put(CommittedValue::Drained { service, address, at }) => {
-                let (now, number) = (self.now, self.find_or_create(&service));
-                let (before, read_until) = (self.revision, self.service(number).read_until());
+                let now = self.now;
+                let number = self.find_or_create(&service);
+                let before = self.revision;
+                let read_until = self.service(number).read_until();
                 self.set(number, &CommittedKey::Drained(service, address.clone()), |service, record| {
                     record.on_instance(now, service, address).drained = Some(DrainMark { at, before, read_until });
                 });
@@ -70,6 +76,7 @@ impl Registry {
         }
     }
 
+    /// Stores a persistent instance as the publication of a client that is named after its IP and port.
     fn register_persistent(&mut self, service: &ServiceKey, instance: Instance) {
         let client = ClientId::persistent(&instance.ip, instance.port);
         // No other client publishes the same address, so it hides no instance and need not be newer than any.
@@ -78,6 +85,7 @@ impl Registry {
         self.replicate(&client, service, Publication { published, rank: Default::default(), beating: false, content });
     }
 
+    /// Removes a persistent instance, and its client if that publishes nothing else.
     fn deregister_persistent(&mut self, service: &ServiceKey, ip: &str, port: u16) {
         if let Some((service, client)) = self.numbers(service, &ClientId::persistent(ip, port)) {
             self.deregister(service, client);
@@ -85,7 +93,8 @@ impl Registry {
         }
     }
 
-    /// Changes one setting of a service. Returns whether nothing is set on the service any more.
+    /// Runs `set` on the persistent settings of a service, creating them if needed, and commits that as a change of
+    /// `key`. Returns whether nothing is set on the service any more.
     fn set(
         &mut self,
         number: ServiceNo,
@@ -99,7 +108,9 @@ impl Registry {
             let mut record = view.record.take().map_or_else(new, Arc::unwrap_or_clone);
             let mut before = record.hash(key);
             set(view, &mut record);
-            let (after, is_bare, changed) = (record.hash(key), record.is_bare(), view.seen(key));
+            let after = record.hash(key);
+            let is_bare = record.is_bare();
+            let changed = view.delta_for(key);
             view.record = Some(Arc::new(record));
             if let CommittedKey::Cluster(..) = key {
                 before = before.wrapping_add(commit.statuses.forget_unprobed(number, view));
@@ -113,7 +124,8 @@ impl Registry {
         is_bare
     }
 
-    /// Removes something that was set on a service.
+    /// Removes the service settings, cluster settings, override or drain mark that `key` names. Removing the service
+    /// settings also unlists an empty service. A service that nothing uses any more is dropped.
     fn unset(&mut self, key: &CommittedKey) {
         let Some(number) = key.service().and_then(|service| self.find(service)) else { return };
         let is_bare = self.set(number, key, |_, record| match key {
@@ -135,8 +147,8 @@ impl Registry {
 }
 
 impl ServiceView {
-    /// What watchers see when something is set on the service, or not any more.
-    fn seen(&self, key: &CommittedKey) -> ServiceDelta {
+    /// The entry for the change history when the setting `key` of this service is written or removed.
+    fn delta_for(&self, key: &CommittedKey) -> ServiceDelta {
         match key {
             CommittedKey::Service(_) => ServiceDelta::Settings,
             CommittedKey::Override(_, address) | CommittedKey::Drained(_, address) => {

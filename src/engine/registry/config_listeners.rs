@@ -1,22 +1,28 @@
-//! Clients listen to configs (Nacos `ConfigChangeListenContext`). The registry knows who listens, and not the texts.
+//! gRPC clients listen to configs (Nacos `ConfigChangeListenContext`).
+//!
+//! The listeners are in `listener_table.rs`. This file makes each config that has listeners a topic of the push engine,
+//! and charges their memory to the clients.
 
-use std::{collections::BTreeMap, num::NonZeroU32, sync::Arc};
+use std::{num::NonZeroU32, sync::Arc};
 
 use compact_str::CompactString;
-use roster_model::{ClientId, ConfigKey, RegistryError};
+use roster_model::{Attributes, ClientId, ConfigKey, Recipient, RegistryError};
+use roster_wire::ListenContext;
 
-use crate::registry::{Change, ClientNo, Registry};
+use crate::registry::{Change, ClientNo, ListeningClient, Registry};
 
 /// Number of a config that clients listen to. The registry reuses it when nobody does any more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConfigNo(NonZeroU32);
 
 impl ConfigNo {
+    /// The number of the config at this index of the table. It is one higher, so that it is never zero.
     fn of(slot: usize) -> Self {
         let number = u32::try_from(slot + 1).ok().and_then(NonZeroU32::new);
         Self(number.expect("fewer than 2^32 configs"))
     }
 
+    /// The index of the config in the registry's table.
     fn slot(self) -> usize {
         self.0.get() as usize - 1
     }
@@ -27,8 +33,8 @@ impl ConfigNo {
 pub(crate) struct ListenedConfig {
     /// Its name.
     pub key: Arc<ConfigKey>,
-    /// Each listener, with the namespace as the client wrote it, because pushes repeat it.
-    pub listeners: BTreeMap<ClientNo, CompactString>,
+    /// The number of its gRPC listeners.
+    pub listeners: usize,
     /// Grows with each change.
     pub version: u64,
 }
@@ -37,21 +43,26 @@ pub(crate) struct ListenedConfig {
 pub(super) const LISTENER_BYTES: usize = 512;
 
 impl Registry {
-    /// A client listens to these configs from now on. Each has its namespace as the client wrote it.
+    /// Makes a client a listener of these configs, or updates its MD5s. Fails without a change if the client is
+    /// disconnected, or would exceed its memory limit.
     pub(crate) fn listen(
         &mut self,
         client: &ClientId,
-        configs: &[(ConfigKey, CompactString)],
+        recipient: &Recipient,
+        configs: &[ListenContext],
     ) -> Result<(), RegistryError> {
         let client = self.connected(client)?;
         let listens = self.client(client).lock().listens.clone();
         let is_new = |key| self.listened_to.get(key).is_none_or(|config| !listens.contains(*config));
-        let count = configs.iter().filter(|(key, _)| is_new(key)).count();
+        let count = configs.iter().filter(|config| is_new(&config.key)).count();
         self.check_room(client, count * LISTENER_BYTES, 0)?;
-        for (key, namespace) in configs {
-            let config = self.find_or_add_config(key);
-            let replaced = self.configs[config.slot()].listeners.insert(client, namespace.clone());
-            if replaced.is_none() {
+        for context in configs {
+            let config = self.find_or_add_config(&context.key);
+            let Attributes { agent, app, .. } = self.client(client).attributes();
+            let describe = || ListeningClient { recipient: recipient.clone(), agent: agent.clone(), app: app.clone() };
+            self.views.listeners.listen(self.now, &self.client(client).id, context, describe);
+            if !self.client(client).lock().listens.contains(config) {
+                self.configs[config.slot()].listeners += 1;
                 let mut activity = self.client(client).lock();
                 activity.kept += LISTENER_BYTES;
                 activity.listens.insert(config);
@@ -63,17 +74,19 @@ impl Registry {
         Ok(())
     }
 
+    /// The number of a config. One without listeners gets a new number.
     fn find_or_add_config(&mut self, key: &ConfigKey) -> ConfigNo {
         self.listened_to.get(key).copied().unwrap_or_else(|| {
             let key = Arc::new(key.clone());
-            let listened = ListenedConfig { key: key.clone(), listeners: BTreeMap::new(), version: 0 };
+            let listened = ListenedConfig { key: key.clone(), listeners: 0, version: 0 };
             let config = ConfigNo::of(self.configs.insert_with(|_| listened));
             self.listened_to.insert(key, config);
             config
         })
     }
 
-    /// A client does not listen to these configs any more.
+    /// Removes a client from the listeners of these configs. Ignores an unknown client, and configs that it does not
+    /// listen to.
     pub(crate) fn unlisten(&mut self, client: &ClientId, keys: &[ConfigKey]) {
         let Some(client) = self.client_no(client) else { return };
         for key in keys {
@@ -84,12 +97,14 @@ impl Registry {
         }
     }
 
-    /// Removes a listener that its client no longer lists.
+    /// Removes a listener and refunds its memory. With the last listener, the number of the config is freed. The caller
+    /// must already have removed `config` from the client's own set.
     pub(super) fn forget_listener(&mut self, config: ConfigNo, client: ClientNo) {
         self.client(client).lock().kept -= LISTENER_BYTES;
+        self.views.listeners.unlisten(&self.client(client).id, &self.listened(config).key);
         let listened = &mut self.configs[config.slot()];
-        listened.listeners.remove(&client);
-        let is_last = listened.listeners.is_empty();
+        listened.listeners -= 1;
+        let is_last = listened.listeners == 0;
         self.size.listeners -= 1;
         self.changes.events.push(Change::ClientIgnores { config, client });
         if is_last {
@@ -99,7 +114,8 @@ impl Registry {
         }
     }
 
-    /// A config was changed or removed.
+    /// Emits the event that makes the push engine notify the gRPC listeners of a changed or removed config. Does
+    /// nothing if it has none.
     pub(crate) fn config_changed(&mut self, key: &ConfigKey) {
         if let Some(config) = self.listened_to.get(key).copied() {
             self.configs[config.slot()].version += 1;
@@ -107,20 +123,25 @@ impl Registry {
         }
     }
 
-    /// A config that clients listen to.
+    /// The key, listener count and change counter of a config with listeners. Panics if the number is not in use.
     pub(crate) fn listened(&self, config: ConfigNo) -> &ListenedConfig {
         &self.configs[config.slot()]
+    }
+
+    /// How a client spells the namespace of a config, which a push must repeat. None if it does not listen to the config.
+    pub(crate) fn listener_namespace(&self, config: ConfigNo, client: ClientNo) -> Option<CompactString> {
+        self.views.listeners.namespace(&self.client(client).id, &self.listened(config).key)
     }
 
     /// Panics unless clients and configs agree on who listens.
     pub(super) fn assert_listener_invariants(&self) {
         assert_eq!(self.configs.count(), self.listened_to.len(), "each config is found by name");
-        let pairs = self.configs.iter().flat_map(|(slot, listened)| {
+        let mut count = 0;
+        for (slot, listened) in self.configs.iter() {
             assert_eq!(self.listened_to.get(&listened.key), Some(&ConfigNo::of(slot)), "found by name");
-            listened.listeners.keys().map(move |client| (ConfigNo::of(slot), *client))
-        });
-        let count = pairs.inspect(|(config, client)| assert!(self.client(*client).lock().listens.contains(*config)));
+            count += listened.listeners;
+        }
         let listened: usize = self.clients.iter().map(|(_, client)| client.lock().listens.len()).sum();
-        assert_eq!((count.count(), listened), (self.size.listeners, self.size.listeners), "counts match");
+        assert_eq!((count, listened), (self.size.listeners, self.size.listeners), "counts match");
     }
 }

@@ -50,14 +50,14 @@ impl Directory {
         }
     }
 
-    /// Lists show one more service of a group, or one less.
+    /// Updates a group's count of listed services, after the service `key` became listed or unlisted.
     pub(super) fn count_listed(&mut self, key: &ServiceKey, listed: bool) {
         let group = self.namespaces.get_mut(&key.namespace).and_then(|namespace| namespace.get_mut(&key.group));
         let group = group.expect("the service is in its group");
         group.listed = if listed { group.listed + 1 } else { group.listed - 1 };
     }
 
-    /// How many services of a group lists show.
+    /// The number of listed services in the namespace and group of this key. Its service name is ignored.
     pub(super) fn listed(&self, group: &ServiceKey) -> usize {
         let groups = self.namespaces.get(&group.namespace);
         groups.and_then(|groups| groups.get(&group.group)).map_or(0, |group| group.listed)
@@ -76,7 +76,7 @@ impl Directory {
         })
     }
 
-    /// The services with this name in the first groups of all namespaces.
+    /// The services with this name in any namespace and group. Searches at most `groups` groups in total.
     pub(super) fn named<'a>(&'a self, name: &'a str, groups: usize) -> impl Iterator<Item = &'a Arc<Service>> + 'a {
         let groups = self.namespaces.values().flat_map(BTreeMap::values).take(groups);
         groups.filter_map(|group| group.names.get(name))
@@ -92,6 +92,7 @@ impl Directory {
         self.namespaces.get(namespace)
     }
 
+    /// The number of all services, including unlisted ones. Visits every group.
     pub(super) fn len(&self) -> usize {
         self.namespaces.values().flat_map(BTreeMap::values).map(|group| group.names.len()).sum()
     }

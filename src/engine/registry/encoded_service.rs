@@ -1,6 +1,7 @@
 //! The encoded instances of one service, in one list. The lists of other selections are copied from it.
 //!
-//! It is a cursor in the change history: to follow the service, it encodes the instances that changed, and copies the rest.
+//! It is a cursor in the change history: to follow the service, it encodes the instances that changed, and copies the
+//! rest.
 
 use std::{hash::BuildHasher as _, ops::Range};
 
@@ -33,7 +34,7 @@ impl EncodedHosts {
         Self { hosts: Bytes::from_static(b"[]"), count: 0, protected: false, fingerprint: 0 }
     }
 
-    /// As a reader gets it.
+    /// Adds the timestamp (`lastRefTime`) and the cache time (`cacheMillis`) that a client gets with the hosts.
     pub(crate) fn stamped(self, stamp: Millis, cache: Millis) -> EncodedList {
         let Self { hosts, count, protected, .. } = self;
         EncodedList { hosts, count, stamp, protected, cache }
@@ -96,16 +97,18 @@ impl ListWriter {
         Self(Vec::with_capacity(bytes))
     }
 
-    /// Where to append the next hosts.
+    /// Writes the opening bracket or a comma, and returns the buffer for the caller to append the next hosts.
     fn next(&mut self) -> &mut Vec<u8> {
         self.0.push(if self.0.is_empty() { b'[' } else { b',' });
         &mut self.0
     }
 
-    /// Appends an instance, unless lists do not show it.
+    /// Appends an instance as JSON, and returns its length and index entry. Writes nothing and returns `None` if
+    /// callers do not get the instance, because it is disabled or hidden by a failover.
     fn encode(
         &mut self,
-        (key, view): (&ServiceKey, &ServiceView),
+        key: &ServiceKey,
+        view: &ServiceView,
         client: &ClientId,
         instance: &Instance,
     ) -> Option<HostEntry> {
@@ -113,13 +116,15 @@ impl ListWriter {
         let start = json.len();
         encode_host(json, key, instance, instance.healthy, !client.is_persistent());
         let labels = RequiredLabels::new(view.common_labels(), [instance]);
-        let (bytes, hash) = (json.len() - start, FixedState::default().hash_one(&json[start..]));
+        let bytes = json.len() - start;
+        let hash = FixedState::default().hash_one(&json[start..]);
         Some((bytes, Box::new(EncodedHost { address: address(instance), hash, healthy: instance.healthy, labels })))
     }
 
+    /// Closes the array, and frees spare capacity if there is much.
     fn finish(mut self) -> Bytes {
         self.0.extend_from_slice(if self.0.is_empty() { b"[]" } else { b"]" });
-        // The cache counts the length.
+        // The cache budget counts only the length, so the capacity must not be much larger.
         if self.0.capacity() > self.0.len() + self.0.len() / 8 {
             self.0.shrink_to_fit();
         }
@@ -130,12 +135,13 @@ impl ListWriter {
 /// All instances that lists of a service may show, at one revision.
 #[derive(Debug, Default)]
 pub(super) struct EncodedService {
-    /// The last change of the history that it has. None if the history does not say what changes from here on.
+    /// The number of the last change that is encoded here. `None` if the service is unlisted, because the history then
+    /// does not record its changes.
     cursor: Option<u64>,
     threshold: Option<f64>,
     /// In the order of lists.
     hosts: Vec<HostEntry>,
-    /// The list of all of them. Each follows a bracket or a comma.
+    /// The JSON array of all hosts. Exactly one byte, a bracket or a comma, precedes each host.
     json: Bytes,
     totals: HostTotals,
 }
@@ -146,36 +152,46 @@ impl EncodedService {
         self.json.len() + self.totals.bytes
     }
 
-    /// Whether a list needs no memory of its own.
+    /// Whether `list` uses the same buffer as the full list, and so needs no memory of its own.
     pub(super) fn shares(&self, list: &EncodedHosts) -> bool {
         self.json.as_ptr() == list.hosts.as_ptr()
     }
 
-    /// Changes to the state of `view`, which may also be older.
+    /// Brings the encoding to the state of `view`, which may be newer or older. Encodes only the instances that differ
+    /// if the history names them, and all instances otherwise.
     pub(super) fn follow(&mut self, views: &Views, service: &Service, view: &ServiceView) {
-        let (of, cursor) = ((&*service.key, view), view.listed.then_some(view.marked));
+        let key = &*service.key;
+        let cursor = view.listed.then_some(view.last_change);
         let changed = self.cursor.zip(cursor).and_then(|(from, to)| changed_between(views, from.min(to), from.max(to)));
-        (self.cursor, self.threshold) = (cursor, view.threshold());
+        self.cursor = cursor;
+        self.threshold = view.threshold();
         match changed {
             Some(changed) if changed.is_empty() => {}
-            Some(changed) => self.replace(of, &changed),
+            Some(changed) => self.replace(key, view, &changed),
             None => {
                 let mut list = ListWriter::with_capacity(self.json.len());
-                self.hosts = view.visible().filter_map(|(client, shown)| list.encode(of, client, &shown)).collect();
-                (self.json, self.totals) = (list.finish(), HostTotals::default());
-                self.hosts.iter().for_each(|entry| self.totals.add(entry));
+                self.hosts =
+                    view.visible().filter_map(|(client, shown)| list.encode(key, view, client, &shown)).collect();
+                self.json = list.finish();
+                self.totals = HostTotals::default();
+                for entry in &self.hosts {
+                    self.totals.add(entry);
+                }
             }
         }
     }
 
-    /// Encodes the instances at some addresses again. These are in order.
-    fn replace(&mut self, of: (&ServiceKey, &ServiceView), changed: &[Address]) {
-        let (old, json) = (std::mem::take(&mut self.hosts), std::mem::take(&mut self.json));
+    /// Rebuilds the list: encodes the instances at the `changed` addresses, which must be sorted, and copies the bytes
+    /// of all others.
+    fn replace(&mut self, key: &ServiceKey, view: &ServiceView, changed: &[Address]) {
+        let old = std::mem::take(&mut self.hosts);
+        let json = std::mem::take(&mut self.json);
         self.hosts.reserve_exact(old.len() + changed.len());
         // With room for new hosts that are twice as long as the others.
         let mut list = ListWriter::with_capacity(json.len() + 2 * changed.len() * json.len() / old.len().max(1));
         // Where the rest of the old hosts begins.
-        let (mut old, mut start) = (old.into_iter(), 0);
+        let mut old = old.into_iter();
+        let mut start = 0;
         for address in changed.iter().map(Some).chain([None]) {
             let same =
                 old.as_slice().partition_point(|(_, host)| address.is_none_or(|address| host.address < *address));
@@ -186,19 +202,29 @@ impl EncodedService {
             }
             let Some(address) = address else { break };
             let is_replaced = old.as_slice().first().is_some_and(|(_, host)| host.address == *address);
-            let replaced = old.by_ref().take(is_replaced.into()).inspect(|entry| self.totals.subtract(entry));
-            start = end + replaced.map(|(bytes, _)| 1 + bytes).sum::<usize>();
-            let new = of.1.instance(address).and_then(|(client, shown)| list.encode(of, &client, &shown));
-            self.hosts.extend(new.inspect(|entry| self.totals.add(entry)));
+            start = end;
+            if is_replaced && let Some(replaced) = old.next() {
+                self.totals.subtract(&replaced);
+                start += 1 + replaced.0;
+            }
+            let new = view.instance(address).and_then(|(client, shown)| list.encode(key, view, &client, &shown));
+            if let Some(entry) = new {
+                self.totals.add(&entry);
+                self.hosts.push(entry);
+            }
         }
         self.json = list.finish();
     }
 
-    /// Selects instances, first by cluster and health, and then by label. Then comes the protection, as in Nacos.
+    /// Selects hosts by cluster and health, and then by labels, without copying their JSON. The labels are ignored if
+    /// no healthy host has them. If the result reaches the protection threshold, its unhealthy hosts are shown as
+    /// healthy, as in Nacos.
     pub(super) fn select(&self, selection: &Selection) -> SelectedHosts<'_> {
-        let (json, count) = (&self.json, self.hosts.len());
+        let json = &self.json;
+        let count = self.hosts.len();
         if *selection == Selection::default() && !is_protected(self.threshold, count - self.totals.unhealthy, count) {
-            let (bytes, fingerprint) = (json.len(), self.totals.hash);
+            let bytes = json.len();
+            let fingerprint = self.totals.hash;
             return SelectedHosts { json, runs: vec![], healed: vec![], count, protected: false, bytes, fingerprint };
         }
         let is_asked = |host: &EncodedHost| {
@@ -208,16 +234,22 @@ impl EncodedService {
         // If none with the labels is healthy, all stay.
         let by_labels = !selection.labels.is_empty()
             && self.hosts.iter().any(|(_, host)| host.healthy && has_labels(host) && is_asked(host));
-        let (mut runs, mut unhealthy) = (Vec::<Range<usize>>::new(), Vec::new());
-        let (mut count, mut end, mut hash) = (0, 0, 0_u64);
+        let mut runs = Vec::<Range<usize>>::new();
+        let mut unhealthy = Vec::new();
+        let mut count = 0;
+        let mut end = 0;
+        let mut hash = 0_u64;
         for (bytes, host) in &self.hosts {
             let at = end + 1..end + 1 + bytes;
             end = at.end;
             if !is_asked(host) || (by_labels && !has_labels(host)) {
                 continue;
             }
-            (count, hash) = (count + 1, hash.wrapping_add(host.hash));
-            unhealthy.extend((!host.healthy).then(|| at.clone()));
+            count += 1;
+            hash = hash.wrapping_add(host.hash);
+            if !host.healthy {
+                unhealthy.push(at.clone());
+            }
             match runs.last_mut().filter(|run| run.end + 1 == at.start) {
                 Some(run) => run.end = at.end,
                 None => runs.push(at),
@@ -243,14 +275,15 @@ impl EncodedService {
     }
 }
 
-/// The instances that differ between two changes of a service. None if that may be any.
+/// The sorted addresses of the instances that changed between two changes of a service. `None` if the whole service
+/// must be encoded again.
 fn changed_between(views: &Views, first: u64, last: u64) -> Option<Vec<Address>> {
     let mut addresses = Vec::new();
     let changes = views.history.lock().of_service(first, last)?;
     for change in changes {
         match change {
             ServiceDelta::Instance(address) => addresses.push(*address),
-            ServiceDelta::Hidden | ServiceDelta::Reserve(_) => {}
+            ServiceDelta::Hidden | ServiceDelta::Standby(_) => {}
             ServiceDelta::Everything | ServiceDelta::Gone | ServiceDelta::Settings => return None,
         }
     }
@@ -263,9 +296,10 @@ fn changed_between(views: &Views, first: u64, last: u64) -> Option<Vec<Address>>
 pub(super) struct SelectedHosts<'a> {
     /// The list of all hosts.
     json: &'a Bytes,
-    /// Where the selected ones are in it, unless they are all. Neighbours are joined.
+    /// The byte ranges of the selected hosts in `json`, with adjacent hosts merged. May be empty if all hosts are
+    /// selected.
     runs: Vec<Range<usize>>,
-    /// Those of them that the protection shows as healthy.
+    /// The byte ranges of the unhealthy hosts that the protection threshold shows as healthy.
     healed: Vec<Range<usize>>,
     count: usize,
     protected: bool,
@@ -276,17 +310,20 @@ pub(super) struct SelectedHosts<'a> {
 }
 
 impl SelectedHosts<'_> {
-    /// Copies them into one array, unless they are all.
+    /// Builds the JSON array of the selected hosts. If it equals the full list, the buffer is shared instead of copied.
     pub(super) fn join(self) -> EncodedHosts {
         let hosts = if self.bytes == self.json.len() { self.json.clone() } else { self.copy() };
         debug_assert_eq!(hosts.len(), self.bytes);
         EncodedHosts { hosts, count: self.count, protected: self.protected, fingerprint: self.fingerprint }
     }
 
+    /// Copies the selected hosts into a new JSON array, rewriting protected hosts as healthy.
     fn copy(&self) -> Bytes {
-        let (mut list, mut healed) = (ListWriter::with_capacity(self.bytes), self.healed.iter().peekable());
+        let mut list = ListWriter::with_capacity(self.bytes);
+        let mut healed = self.healed.iter().peekable();
         for run in &self.runs {
-            let (out, mut start) = (list.next(), run.start);
+            let out = list.next();
+            let mut start = run.start;
             while let Some(host) = healed.next_if(|host| host.end <= run.end) {
                 out.extend_from_slice(&self.json[start..host.start]);
                 append_as_healthy(out, &self.json[host.clone()]);

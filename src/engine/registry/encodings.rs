@@ -1,7 +1,7 @@
 //! The cache of encoded instance lists.
 //!
-//! Each service has its own entry, with a lock that the node never takes. All entries share a budget. When it is full, entries
-//! go in the order of their creation, but one that was read again gets a second chance.
+//! Each service has its own entry, with a lock that the node never takes. All entries share a budget. When it is full,
+//! entries go in the order of their creation, but one that was read again gets a second chance.
 
 use std::{
     collections::VecDeque,
@@ -32,11 +32,13 @@ impl Encodings {
         Self { budget, bytes: Arc::default(), services: Mutex::default() }
     }
 
+    /// The approximate memory that all cache entries use now.
     pub(super) fn bytes(&self) -> usize {
         self.bytes.load(Relaxed)
     }
 
-    /// Looks at the oldest entry, and removes it unless it `stays` or is being read.
+    /// Removes the oldest cache entry. If `stays` returns true or a reader is using the entry, moves it to the back of
+    /// the queue instead.
     fn sweep_one(&self, stays: impl FnOnce(&mut CacheEntry) -> bool) {
         let Some(service) = self.services.lock().pop_front().and_then(|service| service.upgrade()) else { return };
         let is_removed =
@@ -46,7 +48,7 @@ impl Encodings {
         }
     }
 
-    /// Removes entries until the rest fits.
+    /// Removes cache entries until the rest fits the budget. An entry that was read again gets a second chance.
     fn evict(&self) {
         if self.bytes() > self.budget {
             let turns = 2 * self.services.lock().len();
@@ -65,7 +67,7 @@ impl Encodings {
     }
 }
 
-/// The bytes of one entry. They count until it is dropped.
+/// The bytes that one cache entry adds to the total. Dropping the charge subtracts them.
 #[derive(Debug)]
 struct Charge {
     sum: Arc<AtomicUsize>,
@@ -73,6 +75,7 @@ struct Charge {
 }
 
 impl Charge {
+    /// Changes the charge to `bytes`, and adjusts the total of the cache by the difference.
     fn set(&mut self, bytes: usize) {
         self.sum.fetch_add(bytes.wrapping_sub(std::mem::replace(&mut self.bytes, bytes)), Relaxed);
     }
@@ -84,13 +87,14 @@ impl Drop for Charge {
     }
 }
 
-/// What is kept of one service.
+/// The cached encodings of one service.
 #[derive(Debug)]
 pub(super) struct CacheEntry {
     revision: HybridTime,
     /// None if the service is larger than the budget.
     hosts: Option<EncodedService>,
-    /// The lists that were made last, the oldest first. Of one that was too long for its reader only the length is kept.
+    /// The lists that were made last, the oldest first. Of one that was too long for its reader only the length is
+    /// kept.
     lists: VecDeque<(Selection, Result<EncodedHosts, ListTooLongError>)>,
     read: Tick,
     is_read_again: bool,
@@ -98,24 +102,25 @@ pub(super) struct CacheEntry {
 }
 
 impl CacheEntry {
-    /// The answer for a reader that takes `most` bytes, if it is known.
-    fn find(&self, selection: &Selection, most: usize) -> Option<Result<EncodedHosts, ListTooLongError>> {
+    /// The cached result for a selection and a reader that accepts at most `max_bytes`. `None` on a cache miss.
+    fn find(&self, selection: &Selection, max_bytes: usize) -> Option<Result<EncodedHosts, ListTooLongError>> {
         self.lists.iter().filter(|(known, _)| known == selection).find_map(|(_, list)| match list {
-            Ok(list) if list.hosts.len() <= most => Some(Ok(list.clone())),
+            Ok(list) if list.hosts.len() <= max_bytes => Some(Ok(list.clone())),
             Ok(list) => Some(Err(ListTooLongError { bytes: list.hosts.len() })),
-            Err(long) => (long.bytes > most).then_some(Err(*long)),
+            Err(long) => (long.bytes > max_bytes).then_some(Err(*long)),
         })
     }
 
-    /// Makes a list and keeps it. Selections with the same instances share their bytes.
+    /// Builds and caches the list for a selection, or the error that it exceeds `max_bytes`. Selections with the same
+    /// instances share one buffer.
     fn make(
         &mut self,
         hosts: &EncodedService,
         selection: &Selection,
-        most: usize,
+        max_bytes: usize,
     ) -> Result<EncodedHosts, ListTooLongError> {
         let selected = hosts.select(selection);
-        let list = if selected.bytes > most {
+        let list = if selected.bytes > max_bytes {
             Err(ListTooLongError { bytes: selected.bytes })
         } else {
             let same = self.made().find(|made| made.fingerprint == selected.fingerprint).cloned();
@@ -128,6 +133,7 @@ impl CacheEntry {
         list
     }
 
+    /// The cached lists, without those that were too long to build.
     fn made(&self) -> impl Iterator<Item = &EncodedHosts> {
         self.lists.iter().filter_map(|(_, list)| list.as_ref().ok())
     }
@@ -146,7 +152,8 @@ impl CacheEntry {
             + self.hosts.as_ref().map_or(0, EncodedService::bytes)
     }
 
-    /// Counts its bytes. If they are more than the whole budget, it gives up some, so that it drives nothing else out.
+    /// Updates the charge of the entry. An entry larger than the whole budget first drops its data, so that it does not
+    /// evict all other entries.
     fn fit(&mut self, budget: usize) {
         self.hosts.take_if(|hosts| hosts.bytes() > budget);
         if self.bytes() > budget {
@@ -160,39 +167,42 @@ impl CacheEntry {
 }
 
 impl Service {
-    /// Whether its list can be made at once, by a copy at most.
+    /// Whether the service's hosts are cached and no other reader holds them, so that building a list is cheap.
     pub(crate) fn is_encoded(&self) -> bool {
         self.cached.try_lock().is_some_and(|entry| entry.as_ref().is_some_and(|entry| entry.hosts.is_some()))
     }
 }
 
 impl Views {
-    /// The encoded list of a service, for a reader that takes `most` bytes. Readers of one service wait for each other. Never
-    /// call this under the node's lock.
+    /// The encoded list of a service, from the cache if possible. Fails if it exceeds `max_bytes`. Readers of one
+    /// service wait for each other, so never call this under the node's lock.
     pub(crate) fn encoded(
         &self,
         now: Tick,
         (service, view): (&Arc<Service>, &ServiceView),
         selection: &Selection,
-        most: usize,
+        max_bytes: usize,
     ) -> Result<EncodedHosts, ListTooLongError> {
-        let (cache, mut cached) = (&self.encodings, service.cached.lock());
+        let cache = &self.encodings;
+        let mut cached = service.cached.lock();
         let is_read_again = cached.is_some();
         let entry = cached.get_or_insert_with(|| {
             cache.services.lock().push_back(Arc::downgrade(service));
-            let (charge, lists) = (Charge { sum: cache.bytes.clone(), bytes: 0 }, VecDeque::new());
+            let charge = Charge { sum: cache.bytes.clone(), bytes: 0 };
+            let lists = VecDeque::new();
             Box::new(CacheEntry { revision: view.revision, hosts: None, lists, read: now, is_read_again, charge })
         });
-        (entry.read, entry.is_read_again) = (now, is_read_again);
+        entry.read = now;
+        entry.is_read_again = is_read_again;
         let is_current = std::mem::replace(&mut entry.revision, view.revision) == view.revision;
         if !is_current {
             entry.lists.clear();
-        } else if let Some(known) = entry.find(selection, most) {
+        } else if let Some(known) = entry.find(selection, max_bytes) {
             return known;
         }
         let mut hosts = entry.hosts.take().unwrap_or_default();
         hosts.follow(self, service, view);
-        let list = entry.make(&hosts, selection, most);
+        let list = entry.make(&hosts, selection, max_bytes);
         entry.hosts = Some(hosts);
         entry.fit(cache.budget);
         drop(cached);
@@ -202,7 +212,8 @@ impl Views {
 
     /// Panics if what is kept of a service differs from the service, or is not counted.
     pub(super) fn assert_encoding_invariants(&self, service: &Service) {
-        let (view, cached) = (service.view(), service.cached.lock());
+        let view = service.view();
+        let cached = service.cached.lock();
         let Some(entry) = cached.as_ref() else { return };
         assert_eq!(entry.charge.bytes, entry.bytes(), "bytes are counted");
         if let Some(hosts) = entry.hosts.as_ref().filter(|_| entry.revision == view.revision) {

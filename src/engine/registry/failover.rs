@@ -1,7 +1,7 @@
 //! Decides which site the callers of a service get (decision 54).
 //!
-//! Each node has the instances of all linked sites, and hides those that are not in use. It decides in the same commit that
-//! changes the service. So no reader sees an empty list between two sites.
+//! Each node has the instances of all linked sites, and hides those that are not in use. It decides in the same commit
+//! that changes the service. So no reader sees an empty list between two sites.
 
 use std::{
     cmp::Reverse,
@@ -27,23 +27,25 @@ const OWN: &str = "";
 pub(super) enum ServedSites {
     #[default]
     Own,
-    Reserve(Arc<CompactString>),
+    Standby(Arc<CompactString>),
     All,
 }
 
 impl ServedSites {
     /// Whether operators and watchers see what a client publishes. They always see the own site.
     pub(super) fn shows(&self, client: &ClientId) -> bool {
-        client.site().is_none_or(|site| *self == Self::All || self.reserve() == Some(site))
+        client.site().is_none_or(|site| *self == Self::All || self.standby_site() == Some(site))
     }
 
-    fn reserve(&self) -> Option<&str> {
-        if let Self::Reserve(site) = self { Some(site) } else { None }
+    /// The standby site that callers get instead of the own site, if any.
+    fn standby_site(&self) -> Option<&str> {
+        if let Self::Standby(site) = self { Some(site) } else { None }
     }
 
-    /// Its part of the state hash. The policy has its own.
+    /// What the choice of a standby site adds to the state hash; zero without one. The site policy is hashed with the
+    /// service's metadata.
     fn hash(&self, service: &ServiceKey) -> u64 {
-        let Some(site) = self.reserve() else { return 0 };
+        let Some(site) = self.standby_site() else { return 0 };
         let mut hash = Fingerprint::default();
         hash.service(service);
         hash.text(site);
@@ -52,15 +54,25 @@ impl ServedSites {
 }
 
 impl ServiceView {
-    /// The site that callers get instead of their own.
-    pub fn reserve(&self) -> Option<&str> {
-        self.sites.reserve()
+    /// The standby site that callers get instead of their own. `None` unless the service has failed over.
+    pub fn standby_site(&self) -> Option<&str> {
+        self.sites.standby_site()
     }
 
-    /// Whether the lists of callers have a visible instance.
+    /// Whether callers get instances of an origin, and would have none to call without it.
+    pub fn depends_on(&self, origin: &str) -> bool {
+        let policy = SitePolicy::of(self.record.as_ref().map(|record| &record.metadata.metadata));
+        let others = self.publications.values().filter(|by| by.client.id.origin() != Some(origin));
+        let mut usable = others.filter(|by| by.client.id.site().is_none() || policy != SitePolicy::Local);
+        !usable.any(|by| by.instances().iter().any(|one| self.shown(by, one).is_callable()))
+            && self.visible().any(|(client, one)| client.origin() == Some(origin) && self.serves(&one))
+    }
+
+    /// Whether callers get this visible instance in their lists: it is enabled and, during a failover, the standby site
+    /// publishes its address.
     pub fn serves(&self, instance: &Instance) -> bool {
         let has_it = |site| self.at(instance.address()).any(|(publisher, _)| publisher.client.id.site() == Some(site));
-        instance.enabled && self.reserve().is_none_or(has_it)
+        instance.enabled && self.standby_site().is_none_or(has_it)
     }
 }
 
@@ -77,24 +89,30 @@ pub(super) struct Failover {
 #[derive(Debug, PartialEq, Eq)]
 struct LinkedSite {
     name: CompactString,
-    hold: Millis,
-    /// It may be dead. So any other site with an instance is better, and callers leave it without a hold time.
+    /// How long another site must stay the better choice before callers leave this one.
+    failback_delay: Millis,
+    /// Whether the site's data is out of date, so the site may be dead. Then any other site with an instance is
+    /// preferred, and callers leave it without the failback delay.
     is_stale: bool,
 }
 
+/// The failover state of one service.
 #[derive(Debug, Default)]
 struct ServiceSites {
     /// The addresses that callers could call at each site. Has no sites until they are counted.
     callable: BTreeMap<CompactString, BTreeSet<Address>>,
-    /// A better site than the reserve in use, and since when it is that.
+    /// A site that is better than the standby site in use, and since when. The failback delay counts from that time.
     better: Option<(CompactString, Tick)>,
 }
 
 impl ServiceSites {
+    /// How many callable addresses a site has.
     fn count(&self, site: &str) -> usize {
         self.callable.get(site).map_or(0, BTreeSet::len)
     }
 
+    /// Updates, for each site, whether `address` is callable there. If the own site also publishes the address, its
+    /// instance decides for all sites.
     fn recount(&mut self, view: &ServiceView, address: &Address) {
         for addresses in self.callable.values_mut() {
             addresses.remove(address);
@@ -104,44 +122,52 @@ impl ServiceSites {
         for found in view.at(address.parts()) {
             let (publisher, instance) = own.unwrap_or(found);
             let addresses = self.callable.entry(found.0.client.id.site().unwrap_or(OWN).into()).or_default();
-            addresses.extend(view.shown(publisher, instance).is_callable().then(|| address.clone()));
+            if view.shown(publisher, instance).is_callable() {
+                addresses.insert(address.clone());
+            }
         }
     }
 
-    /// The site to use now, and when to decide again. `current` is the reserve in use, if callers may stay there.
+    /// Chooses the site with the most callable instances, counting at most `min_instances`. Ties go to the own site,
+    /// then by preference. Callers stay at `current`, the standby site in use, for its failback delay if it has as
+    /// many.
+    ///
+    /// Returns the site, and when to decide again if a failback is pending.
     fn choose<'a>(
         &mut self,
         now: Tick,
         sites: &'a [LinkedSite],
-        least: usize,
+        min_instances: usize,
         current: Option<&str>,
     ) -> (&'a str, Option<Tick>) {
         let before = self.better.take();
-        let supply = |site: &LinkedSite| self.count(&site.name).min(if site.is_stale { 1 } else { least });
-        let own = (OWN, self.count(OWN).min(least));
+        let supply = |site: &LinkedSite| self.count(&site.name).min(if site.is_stale { 1 } else { min_instances });
+        let own = (OWN, self.count(OWN).min(min_instances));
         let all = [own].into_iter().chain(sites.iter().map(|site| (site.name.as_str(), supply(site))));
-        let (best, most) = all.min_by_key(|(_, supply)| Reverse(*supply)).unwrap_or(own);
-        let can_stay = |site: &&LinkedSite| !site.is_stale && site.name != best && supply(site) >= most.max(1);
+        let (best, best_supply) = all.min_by_key(|(_, supply)| Reverse(*supply)).unwrap_or(own);
+        let can_stay = |site: &&LinkedSite| !site.is_stale && site.name != best && supply(site) >= best_supply.max(1);
         let current = sites.iter().find(|site| current == Some(&site.name)).filter(can_stay);
-        let Some(LinkedSite { name: current, hold, .. }) = current else { return (best, None) };
+        let Some(LinkedSite { name: current, failback_delay, .. }) = current else { return (best, None) };
         let since = before.filter(|(site, _)| site == best).map_or(now, |(_, since)| since);
-        if now >= since + *hold {
+        if now >= since + *failback_delay {
             return (best, None);
         }
         self.better = Some((best.into(), since));
-        (current, Some(since + *hold))
+        (current, Some(since + *failback_delay))
     }
 }
 
 impl Failover {
-    /// Ends a commit with the choice of the site. `marked` is the last change before that commit.
-    pub(super) fn follow(&mut self, now: Tick, number: ServiceNo, commit: &mut ServiceCommit<'_>, marked: u64) {
+    /// Chooses, at the end of a commit, which site the callers of the service get, and records a switch in the same
+    /// commit. `last_change` is the number of the service's last change before the commit.
+    pub(super) fn follow(&mut self, now: Tick, number: ServiceNo, commit: &mut ServiceCommit<'_>, last_change: u64) {
         if commit.view.site_imports == 0 && !self.services.contains_key(&number) {
             return;
         }
         let service = self.services.entry(number).or_default();
         let ServiceCommit { key, view, revision, history, trace, .. } = commit;
-        let deltas = history.lock().of_service(marked, view.marked).unwrap_or_else(|| vec![ServiceDelta::Everything]);
+        let deltas =
+            history.lock().of_service(last_change, view.last_change).unwrap_or_else(|| vec![ServiceDelta::Everything]);
         let mut changed = BTreeSet::new();
         if service.callable.is_empty() || deltas.contains(&ServiceDelta::Everything) {
             service.callable.clear();
@@ -149,11 +175,13 @@ impl Failover {
             changed.extend(all.map(address));
         }
         for delta in deltas {
-            if let ServiceDelta::Instance(address) | ServiceDelta::Reserve(address) = delta {
+            if let ServiceDelta::Instance(address) | ServiceDelta::Standby(address) = delta {
                 changed.insert(*address);
             }
         }
-        changed.iter().for_each(|address| service.recount(view, address));
+        for address in &changed {
+            service.recount(view, address);
+        }
         self.due.remove(number);
         let chosen = match SitePolicy::of(view.record.as_ref().map(|record| &record.metadata.metadata)) {
             _ if view.site_imports == 0 => {
@@ -162,19 +190,21 @@ impl Failover {
             }
             SitePolicy::Local => ServedSites::Own,
             SitePolicy::Merge => ServedSites::All,
-            SitePolicy::Reserve(least) => {
+            SitePolicy::Reserve(min_instances) => {
                 // A starting node gets the sites in any order.
-                let current = view.reserve().filter(|_| trace.cause != Cause::Loaded);
-                let (site, again) = service.choose(now, &self.sites, least, current);
-                again.into_iter().for_each(|at| self.due.add(number, (), at));
-                if site == OWN { ServedSites::Own } else { ServedSites::Reserve(Arc::new(site.into())) }
+                let current = view.standby_site().filter(|_| trace.cause != Cause::Loaded);
+                let (site, again) = service.choose(now, &self.sites, min_instances, current);
+                if let Some(at) = again {
+                    self.due.add(number, (), at);
+                }
+                if site == OWN { ServedSites::Own } else { ServedSites::Standby(Arc::new(site.into())) }
             }
         };
         if chosen != view.sites {
             let hashes = (view.sites.hash(key), chosen.hash(key));
             view.changed(*revision);
-            if std::mem::replace(&mut view.sites, chosen.clone()).reserve() != chosen.reserve() {
-                commit.trace_event(None, EventKind::Failover(chosen.reserve().map(Into::into)));
+            if std::mem::replace(&mut view.sites, chosen.clone()).standby_site() != chosen.standby_site() {
+                commit.trace_event(None, EventKind::Failover(chosen.standby_site().map(Into::into)));
             }
             commit.note(hashes, vec![ServiceDelta::Everything]);
         }
@@ -182,7 +212,8 @@ impl Failover {
 }
 
 impl Registry {
-    /// The origins changed. A site whose data is stale is the last reserve.
+    /// Updates the linked sites from the origins, ordered by priority with stale sites last. If they changed, each
+    /// service with instances of other sites chooses its site again.
     pub(crate) fn set_origins<'a>(&mut self, now: Tick, origins: impl Iterator<Item = &'a Origin>) {
         let mut linked: Vec<_> = origins.filter_map(|origin| Some((origin, origin.link()?))).collect();
         linked.sort_by_key(|(origin, link)| (origin.stale_since.is_some(), link.priority));
@@ -190,14 +221,16 @@ impl Registry {
             .into_iter()
             .map(|(origin, link)| LinkedSite {
                 name: origin.name.clone(),
-                hold: link.hold,
+                failback_delay: link.hold,
                 is_stale: origin.stale_since.is_some(),
             })
             .collect();
         let Failover { sites, services, due } = &mut self.failover;
         if *sites != linked {
             *sites = linked;
-            services.keys().for_each(|number| due.add(*number, (), now));
+            for number in services.keys() {
+                due.add(*number, (), now);
+            }
         }
     }
 }

@@ -1,7 +1,7 @@
 //! The health statuses that probes produced. They override the registered health.
 //!
-//! A health status belongs to one instance of one publication, and ends with it. It stays when the client publishes the instance
-//! again. Instances that always worked have none, so a healthy registry has no health statuses.
+//! A health status belongs to one instance of one publication, and ends with it. It stays when the client publishes the
+//! instance again. Instances that always worked have none, so a healthy registry has no health statuses.
 
 use std::{collections::BTreeSet, ops::Bound, sync::Arc};
 
@@ -30,15 +30,17 @@ pub(super) struct HashedStatus {
 pub(super) struct HealthStatuses {
     /// The sum of their hashes.
     digest: u64,
-    /// Services that have some.
+    /// The services that have at least one health status.
     services: BTreeSet<ServiceNo>,
 }
 
-/// The same on all nodes for the same health status about the same instance.
+/// Hashes a health status together with the identity of its instance. All nodes compute the same value.
 fn hash(client: &ClientId, service: &ServiceKey, address: &Address, status: &HealthStatus) -> u64 {
     let mut hash = Fingerprint::default();
     hash.service(service);
-    [client.as_str(), &address.ip, &address.cluster].into_iter().for_each(|text| hash.text(text));
+    for text in [client.as_str(), &address.ip, &address.cluster] {
+        hash.text(text);
+    }
     hash.number(u64::from(address.port));
     hash.number(status.since.0);
     hash.bytes(&status.by.0.to_le_bytes());
@@ -46,8 +48,8 @@ fn hash(client: &ClientId, service: &ServiceKey, address: &Address, status: &Hea
 }
 
 impl HealthStatuses {
-    /// A client publishes something else for a service, or nothing. Forgets what was found out about all that is gone. Returns
-    /// the sum of the hashes of that.
+    /// Removes, after a client's publication changed, the health statuses of its instances that are gone or can no
+    /// longer be probed. Returns the sum of their hashes.
     pub(super) fn follow(&mut self, view: &mut ServiceView, (service, client): (ServiceNo, ClientNo)) -> u64 {
         if view.statuses.is_empty() {
             return 0;
@@ -66,8 +68,8 @@ impl HealthStatuses {
         self.forget(service, view, &ended)
     }
 
-    /// Forgets what was found out in clusters that are not probed any more. Somebody may set the health there, and later probes begin
-    /// with that. Returns the sum of the hashes.
+    /// Removes the health statuses in clusters whose probes were switched off. An operator may then set the health by
+    /// hand, and later probes start from that value. Returns the sum of the removed hashes.
     pub(super) fn forget_unprobed(&mut self, service: ServiceNo, view: &mut ServiceView) -> u64 {
         steps::count(view.statuses.len());
         let ended = view.statuses.keys().filter(|(_, address)| !view.is_probed(&address.cluster));
@@ -75,6 +77,7 @@ impl HealthStatuses {
         self.forget(service, view, &ended)
     }
 
+    /// Removes the `ended` health statuses from the service and from the digest. Returns the sum of their hashes.
     fn forget(&mut self, service: ServiceNo, view: &mut ServiceView, ended: &[(ClientNo, Address)]) -> u64 {
         let hashes = ended.iter().map(|judged| view.statuses.remove(judged).expect("just found").hash);
         let forgotten = hashes.fold(0, u64::wrapping_add);
@@ -87,11 +90,12 @@ impl HealthStatuses {
 }
 
 impl ServiceView {
+    /// Whether probes are on for a cluster. They are unless an operator switched its health checker off.
     fn is_probed(&self, cluster: &str) -> bool {
         self.cluster(cluster).is_none_or(|set| set.checker != HealthChecker::None)
     }
 
-    /// What probes found out about an instance.
+    /// The last health change that probes found for a client's instance. `None` if they never changed its health.
     pub(crate) fn status(&self, client: ClientNo, instance: &Instance) -> Option<&HealthStatus> {
         if self.statuses.is_empty() {
             return None;
@@ -99,7 +103,8 @@ impl ServiceView {
         self.statuses.get(&(client, address(instance))).map(|hashed| &hashed.status)
     }
 
-    /// The health of an instance as readers see it. An instance with heartbeats must also be healthy by them.
+    /// The health of an instance as readers see it. Without a health status from probes, its own flag counts. With one,
+    /// that alone decides for a persistent instance, and an ephemeral one must be healthy by both.
     pub(super) fn is_healthy(&self, publisher: &Publisher, instance: &Instance) -> bool {
         match self.status(publisher.client.number, instance) {
             None => instance.healthy,
@@ -107,34 +112,38 @@ impl ServiceView {
         }
     }
 
-    /// The settings of a cluster, also if it has no instances.
+    /// What operators set on a cluster of this service, or the defaults. The cluster need not have instances.
     pub fn settings(&self, cluster: &str) -> ClusterMetadata {
         self.cluster(cluster).cloned().unwrap_or_default()
     }
 
-    /// What operators set on a cluster.
+    /// What operators set on a cluster of this service. `None` if they set nothing.
     fn cluster(&self, name: &str) -> Option<&ClusterMetadata> {
         self.record.as_ref()?.clusters.get(name)
     }
 }
 
 impl Registry {
-    /// How an instance is to be probed, and whether it counts as working until now. The instance is found by its place in what
-    /// the client publishes. The probe is `None` while there is none.
+    /// Returns, for the instance at `index` in a client's publication: its probe (`None` if it is not probed), the
+    /// timing of its probes, and whether probes currently count it as working.
     pub(crate) fn probe(&self, service: ServiceNo, client: ClientNo, index: usize) -> (Option<Probe>, ProbePace, bool) {
         let view = self.service(service).lock();
         let publisher = view.publications.get(&client).expect("what is checked is published");
-        let (instance, is_persistent) = (&publisher.instances()[index], publisher.client.id.is_persistent());
+        let instance = &publisher.instances()[index];
+        let is_persistent = publisher.client.id.is_persistent();
         let default = ClusterMetadata::default();
         let cluster = view.cluster(&instance.cluster).unwrap_or(&default);
         let works = view.status(client, instance).map_or(instance.healthy || !is_persistent, |status| status.healthy);
         (cluster.probe(instance, is_persistent), cluster.pace, works)
     }
 
-    /// Notes what probes found out about an instance. Returns false if the instance is not there, or something newer is known.
+    /// Stores what probes found out about an instance. Returns false if the instance is missing or not probed, or if
+    /// the known status is at least as new.
     pub(crate) fn set_health_status(&mut self, (number, client, address): StatusKey, status: &HealthStatus) -> bool {
         self.commit(number, |commit| {
-            let (key, view, statuses) = (commit.key, &mut *commit.view, &mut *commit.statuses);
+            let key = commit.key;
+            let view = &mut *commit.view;
+            let statuses = &mut *commit.statuses;
             let Some(publisher) = view.publications.get(&client).cloned() else { return false };
             let is_persistent = publisher.client.id.is_persistent();
             let found =
@@ -167,9 +176,11 @@ impl Registry {
         self.statuses.digest
     }
 
-    /// The next health statuses after `after`, `most` of them, as other nodes know the instances. Also returns where to go on.
-    pub(crate) fn statuses(&self, after: Option<&StatusKey>, most: usize) -> (Vec<InstanceHealth>, Option<StatusKey>) {
-        let (mut found, mut last) = (Vec::new(), None);
+    /// One page of at most `limit` health statuses after `after`, in the form that is sent to other nodes. Also returns
+    /// the key to continue from, or `None` at the end.
+    pub(crate) fn statuses(&self, after: Option<&StatusKey>, limit: usize) -> (Vec<InstanceHealth>, Option<StatusKey>) {
+        let mut found = Vec::new();
+        let mut last = None;
         let first = after.map_or(Bound::Unbounded, |(service, ..)| Bound::Included(service));
         for number in self.statuses.services.range((first, Bound::Unbounded)) {
             let service = self.service(*number);
@@ -179,7 +190,7 @@ impl Registry {
                 _ => Bound::Unbounded,
             };
             for ((client, address), hashed) in view.statuses.range((start, Bound::Unbounded)) {
-                if found.len() == most {
+                if found.len() == limit {
                     return (found, last);
                 }
                 steps::count(1);
@@ -193,9 +204,11 @@ impl Registry {
         (found, None)
     }
 
-    /// Panics when the health statuses of a service are not about what is published, or when they are not counted.
+    /// Panics if a health status has no published instance, or if the digest or the set of services with statuses is
+    /// wrong.
     pub(super) fn assert_status_invariants(&self) {
-        let (mut digest, mut services) = (0_u64, BTreeSet::new());
+        let mut digest = 0_u64;
+        let mut services = BTreeSet::new();
         for (_, service) in self.services.iter() {
             let view = service.view();
             for ((client, judged), hashed) in &view.statuses {

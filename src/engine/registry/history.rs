@@ -1,10 +1,11 @@
 //! The bounded change history, which watchers and encoded lists follow.
 //!
-//! The history says which instances changed, and not how: a watcher reads them as they are when it gets there. So the history is
-//! small, and nothing is kept for a watcher.
+//! The history says which instances changed, and not how: a watcher reads them as they are when it gets there. So the
+//! history is small, and nothing is kept for a watcher.
 //!
-//! Each change has the *state hash* after it: the sum of the hashes of all that watchers can see. It is the same on all nodes
-//! with the same data. So a watcher that lost its node goes on at another one, if that has been in the same state.
+//! Each change has the *state hash* after it: the sum of the hashes of all that watchers can see. It is the same on all
+//! nodes with the same data. So a watcher that lost its node goes on at another one, if that has been in the same
+//! state.
 
 use std::{collections::VecDeque, fmt, str::FromStr, sync::Arc};
 
@@ -13,7 +14,8 @@ use thiserror::Error;
 
 use crate::registry::{Publisher, ServiceView, address, commit::ServiceCommit};
 
-/// Identifies a state of all services, or of one. The same data has the same hash on all nodes. Zero if there is nothing.
+/// Identifies a state of all services, or of one. The same data has the same hash on all nodes. Zero if there is
+/// nothing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct StateHash(pub u64);
 
@@ -39,12 +41,13 @@ impl FromStr for StateHash {
 }
 
 impl StateHash {
-    /// The hash as somebody knows it who needs the same mask to go on from there. A second time this undoes the first.
+    /// XORs the hash with `mask`, so that a watcher can resume from the result only with the same mask. Masking twice
+    /// gives the original hash.
     pub fn masked(self, mask: u64) -> Self {
         Self(self.0 ^ mask)
     }
 
-    /// Replaces a part.
+    /// Updates the sum after the hash of one of its parts changed from `before` to `now`.
     fn replace(&mut self, (before, now): (u64, u64)) {
         self.0 = self.0.wrapping_sub(before).wrapping_add(now);
     }
@@ -53,17 +56,17 @@ impl StateHash {
 /// What changed about a service that lists show.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum ServiceDelta {
-    /// It appeared, or so much changed that it is read anew.
+    /// The service appeared, or so much changed that readers must read all of it again.
     Everything,
-    /// Lists do not show it any more.
+    /// The service is no longer listed.
     Gone,
-    /// What operators set on it.
+    /// The metadata that operators set on the service.
     Settings,
     /// The instance with this address.
     Instance(Box<Address>),
-    /// The instance with this address at a site that is not in use.
-    Reserve(Box<Address>),
-    /// Nothing that watchers see now. But it decides what they see later.
+    /// The instance with this address at a standby site that is not in use.
+    Standby(Box<Address>),
+    /// A change that watchers cannot see now. It still changes the state hash, because it affects what they see later.
     Hidden,
 }
 
@@ -83,7 +86,7 @@ struct HistoryEntry {
 /// The last changes, [`limits::WATCH_HISTORY`] at most.
 #[derive(Debug, Default)]
 pub(super) struct ChangeHistory {
-    marks: VecDeque<HistoryEntry>,
+    entries: VecDeque<HistoryEntry>,
     /// The number of the last change.
     pub(super) last: u64,
     /// The hash of all services.
@@ -92,7 +95,7 @@ pub(super) struct ChangeHistory {
     first_hash: StateHash,
 }
 
-/// Changes after some other one.
+/// A batch of consecutive changes, as returned by [`ChangeHistory::after`].
 #[derive(Debug)]
 pub(super) struct HistorySlice {
     /// The services with what changed, in this order.
@@ -104,12 +107,14 @@ pub(super) struct HistorySlice {
 }
 
 impl ChangeHistory {
-    fn mark(&self, number: u64) -> Option<&HistoryEntry> {
-        let first = self.last + 1 - self.marks.len() as u64;
-        self.marks.get(usize::try_from(number.checked_sub(first)?).ok()?)
+    /// The change with this number, if it is still in the history.
+    fn entry(&self, number: u64) -> Option<&HistoryEntry> {
+        let first = self.last + 1 - self.entries.len() as u64;
+        self.entries.get(usize::try_from(number.checked_sub(first)?).ok()?)
     }
 
-    /// Appends changes of a service that had the hash `service_before`. The hash of all services follows `part`.
+    /// Appends changes of a service whose hash was `service_before`, and drops the oldest entries if the history is
+    /// full. `part` is the old and the new hash of what changed; it updates the hash of all services.
     fn append(
         &mut self,
         commit: &mut ServiceCommit<'_>,
@@ -119,70 +124,77 @@ impl ChangeHistory {
     ) {
         self.hash.replace(part);
         for changed in changes {
-            // First, or the buffer would double.
-            if self.marks.len() == limits::WATCH_HISTORY {
-                self.first_hash = self.marks.pop_front().map_or(self.first_hash, |oldest| oldest.all);
+            // Remove before adding, or the buffer would double its capacity.
+            if self.entries.len() == limits::WATCH_HISTORY {
+                self.first_hash = self.entries.pop_front().map_or(self.first_hash, |oldest| oldest.all);
             }
-            let (service, before) = (commit.key.clone(), commit.view.marked);
-            self.marks.push_back(HistoryEntry { service, changed, before, service_before, all: self.hash });
+            let service = commit.key.clone();
+            let before = commit.view.last_change;
+            self.entries.push_back(HistoryEntry { service, changed, before, service_before, all: self.hash });
             self.last += 1;
-            (commit.view.marked, service_before) = (self.last, commit.view.hash);
+            commit.view.last_change = self.last;
+            service_before = commit.view.hash;
         }
     }
 
     /// The last change after which all services had this hash. None if that was too long ago, or never here.
     pub(super) fn find(&self, hash: StateHash) -> Option<u64> {
-        let back = self.marks.iter().rev().position(|mark| mark.all == hash);
-        let back = back.or_else(|| (hash == self.first_hash).then_some(self.marks.len()))?;
+        let back = self.entries.iter().rev().position(|entry| entry.all == hash);
+        let back = back.or_else(|| (hash == self.first_hash).then_some(self.entries.len()))?;
         Some(self.last - back as u64)
     }
 
-    /// Some changes after one. None if the history has forgotten some of them.
+    /// The next batch of changes after change `number`, for the services that `matches` accepts. `None` if the history
+    /// no longer goes back that far.
     pub(super) fn after(&self, number: u64, matches: impl Fn(&ServiceKey) -> bool) -> Option<HistorySlice> {
-        let forgotten = self.last - self.marks.len() as u64;
+        let forgotten = self.last - self.entries.len() as u64;
         let from = usize::try_from(number.checked_sub(forgotten)?).ok()?;
-        let some = self.marks.iter().skip(from).take(limits::WATCHED_AT_ONCE);
+        let some = self.entries.iter().skip(from).take(limits::WATCHED_AT_ONCE);
         let read = number + some.len() as u64;
-        let changed = some.filter(|mark| matches(&mark.service));
-        let changed = changed.map(|mark| (mark.service.clone(), mark.changed.clone())).collect();
+        let changed = some.filter(|entry| matches(&entry.service));
+        let changed = changed.map(|entry| (entry.service.clone(), entry.changed.clone())).collect();
         Some(HistorySlice { changed, read, hash: (read == self.last).then_some(self.hash) })
     }
 
-    /// The changes of one service from `last` back to `first`, without that. None if the history has forgotten some of them.
+    /// The changes of one service after change `first` up to its change `last`, newest first. Very many changes
+    /// collapse into `Everything`. `None` if the history no longer goes back that far.
     pub(super) fn of_service(&self, first: u64, last: u64) -> Option<Vec<ServiceDelta>> {
-        let (mut changed, mut number) = (Vec::new(), last);
+        let mut changed = Vec::new();
+        let mut number = last;
         while number > first {
-            let mark = self.mark(number)?;
-            changed.push(mark.changed.clone());
-            if mark.changed == ServiceDelta::Everything || changed.len() > limits::WATCHED_AT_ONCE {
+            let entry = self.entry(number)?;
+            changed.push(entry.changed.clone());
+            if entry.changed == ServiceDelta::Everything || changed.len() > limits::WATCHED_AT_ONCE {
                 return Some(vec![ServiceDelta::Everything]);
             }
-            number = mark.before;
+            number = entry.before;
         }
         Some(changed)
     }
 
-    /// The change after which a service had this hash, which it has no more. `last` is its last change.
+    /// The number of the change after which a service had the earlier state `hash`, so that a watcher can resume there.
+    /// The search goes back from `last`, the service's latest change.
     pub(super) fn find_of_service(&self, hash: StateHash, last: u64) -> Option<u64> {
-        let mut marks = std::iter::successors(self.mark(last), |mark| self.mark(mark.before));
-        marks.find(|mark| mark.service_before == hash).map(|mark| mark.before)
+        let mut entries = std::iter::successors(self.entry(last), |entry| self.entry(entry.before));
+        entries.find(|entry| entry.service_before == hash).map(|entry| entry.before)
     }
 }
 
 impl ServiceCommit<'_> {
-    /// A client publishes `now` instead of `before`. The view has it already. `forgotten` is the sum of the hashes of health statuses
-    /// that ended with that.
+    /// Records in the history that a client publishes `now` instead of `before`. Call it after updating the view.
+    /// `forgotten` is the sum of the hashes of the health statuses that ended with this change.
     pub(super) fn note_publisher(&mut self, before: Option<&Publisher>, now: Option<&Publisher>, forgotten: u64) {
         let instances = [before, now].map(|publisher| publisher.map_or(&[][..], Publisher::instances));
         let changes = match before.or(now).filter(|one| !self.view.sites.shows(&one.client.id)) {
             _ if !self.view.listed => Vec::new(),
-            Some(hidden) => hidden.instances().iter().map(|one| ServiceDelta::Reserve(address(one).into())).collect(),
+            Some(hidden) => hidden.instances().iter().map(|one| ServiceDelta::Standby(address(one).into())).collect(),
             None => self.view.compare(instances[0], instances[1]),
         };
         self.note((hash_publisher(self.key, before).wrapping_add(forgotten), hash_publisher(self.key, now)), changes);
     }
 
-    /// A part of the service changed. `part` is its hash before and now, or zero if it is not there.
+    /// Updates the state hash of the service, and appends `changes` to the history if the service is listed. `part` is
+    /// the old and the new hash of what changed; zero stands for absent.
     pub(super) fn note(&mut self, part: (u64, u64), changes: Vec<ServiceDelta>) {
         let before = self.view.hash;
         self.view.hash.replace(part);
@@ -191,12 +203,13 @@ impl ServiceCommit<'_> {
         }
     }
 
-    /// Lists show the service from now on, or not any more.
+    /// Sets whether the service is listed, and records in the history that it appeared or is gone.
     pub(super) fn note_listed(&mut self, listed: bool) {
         let mut hash = Fingerprint::default();
         hash.service(self.key);
         hash.number(u64::from(self.view.ephemeral));
-        let (own, before) = (hash.finish(), self.view.hash);
+        let own = hash.finish();
+        let before = self.view.hash;
         self.view.listed = listed;
         self.view.hash.replace(if listed { (0, own) } else { (own, 0) });
         let (part, change) = if listed {
@@ -215,7 +228,9 @@ fn hash_publisher(service: &ServiceKey, publisher: Option<&Publisher>) -> u64 {
     hash.service(service);
     hash.text(client.id.as_str());
     hash.number(publication.published.0);
-    publication.content.instances().iter().for_each(|instance| hash.instance(instance));
+    for instance in publication.content.instances() {
+        hash.instance(instance);
+    }
     hash.finish()
 }
 
@@ -224,7 +239,8 @@ impl ServiceView {
     pub(super) fn compare(&self, before: &[Instance], now: &[Instance]) -> Vec<ServiceDelta> {
         let mut changes = Vec::new();
         for place in 0..before.len().max(now.len()) {
-            let (before, now) = (before.get(place), now.get(place));
+            let before = before.get(place);
+            let now = now.get(place);
             // If two clients publish the same address, watchers see the newer one. A new publication also ends a drain.
             let depends_on_time = |instance: &Instance| {
                 self.at(instance.address()).nth(1).is_some() || self.override_of(instance).is_some()

@@ -34,12 +34,14 @@ impl Registry {
         self.views.assert_invariants(self.services.count());
     }
 
+    /// Panics unless exactly the overrides without a published instance are waiting to expire.
     fn assert_override_invariants(view: &ServiceView) {
         let Some(record) = &view.record else { return };
         let absent = record.overrides.keys().filter(|address| !view.has(address));
         assert!(absent.eq(record.absent.keys()), "exactly the overrides without an instance can expire");
     }
 
+    /// Panics unless the services know all that each client publishes and subscribes to, and its memory is counted.
     fn assert_client_invariants(&self) {
         for (_, client) in self.clients.iter() {
             let activity = client.lock().clone();
@@ -57,10 +59,14 @@ impl Registry {
         }
     }
 
+    /// Panics unless the indexes and counters agree with the publishers and subscribers of each service.
     fn assert_service_invariants(&self) {
-        let (mut instances, mut subscribers, mut listed) = (0, 0, 0);
+        let mut instances = 0;
+        let mut subscribers = 0;
+        let mut listed = 0;
         for (_, service) in self.services.iter() {
-            let (number, view) = (service.number, service.view());
+            let number = service.number;
+            let view = service.view();
             assert_eq!(self.find(&service.key), Some(number), "{} is found by name", service.key);
             for (client, publisher) in &view.publications {
                 assert_eq!(publisher.client.number, *client);

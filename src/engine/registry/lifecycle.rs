@@ -7,17 +7,19 @@ use roster_model::{EventKind, ServiceKey, limits};
 use crate::registry::{Change, Registry, ServiceNo};
 
 impl Registry {
+    /// The number of a service. An unknown one is created, empty and unlisted.
     pub(super) fn find_or_create(&mut self, key: &ServiceKey) -> ServiceNo {
         self.find(key).unwrap_or_else(|| self.create(key))
     }
 
-    /// Adds a service that is not there.
+    /// Adds an empty, unlisted service and returns its number. The key must not exist yet.
     pub(super) fn create(&mut self, key: &ServiceKey) -> ServiceNo {
         let revision = self.next_revision();
         ServiceNo::of(self.services.insert_with(|slot| self.views.change().insert(ServiceNo::of(slot), key, revision)))
     }
 
-    /// Sets whether lists show a service.
+    /// Makes a service appear in lists of services or disappear from them, and records that for watchers and the flight
+    /// recorder. `listed` must differ from the current value, or the counts go wrong.
     pub(super) fn set_listed(&mut self, number: ServiceNo, listed: bool) {
         self.commit(number, |commit| {
             commit.view.takes_any_kind &= listed;
@@ -28,6 +30,7 @@ impl Registry {
         self.size.services = if listed { self.size.services + 1 } else { self.size.services - 1 };
     }
 
+    /// Removes a service if it is unlisted and has no publishers, subscribers or settings.
     pub(super) fn forget_if_unused(&mut self, number: ServiceNo) {
         if self.service(number).lock().is_unused() {
             let service = self.services.remove(number.slot());
@@ -38,8 +41,8 @@ impl Registry {
         }
     }
 
-    /// Removes some of what is due: services that had no instances for a while, and what is left of clients that are gone. Call
-    /// it again at `Registry::next_due`.
+    /// Does one batch of the work that is due: chooses failover sites again, unlists services that stayed empty, and
+    /// cleans up after disconnected clients. Call it again at `Registry::next_due`.
     pub(crate) fn expire(&mut self) {
         for _ in 0..limits::EXPIRED_PER_POLL {
             let Some((number, ())) = self.failover.due.pop_due(self.now) else { break };

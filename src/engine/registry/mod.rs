@@ -1,7 +1,7 @@
 //! The registry: clients, services and instances, and the indexes between them.
 //!
-//! The methods of [`Registry`] change it. The node then takes the [`Change`]s and passes them on. Readers on any thread use
-//! [`Views`], which show each change at once.
+//! The methods of [`Registry`] change it. The node then takes the [`Change`]s and passes them on. Readers on any thread
+//! use [`Views`], which show each change at once.
 //!
 //! - `commit.rs`: each change of a service goes into `history.rs`, which watchers and `encoded_service.rs` follow.
 //! - `client.rs`: clients connect and disconnect.
@@ -36,10 +36,12 @@ mod health_status_test;
 mod history;
 mod invariants;
 mod lifecycle;
+mod listener_table;
 mod number_set;
 mod overrides;
 mod proposals;
 mod publish;
+mod quota;
 mod record;
 #[cfg(test)]
 mod registry_test;
@@ -68,6 +70,8 @@ pub(crate) use config_listeners::ListenedConfig;
 pub use encoded_service::{EncodedHosts, ListTooLongError};
 pub use health_status::StatusKey;
 pub use history::{RevisionError, StateHash};
+pub use listener_table::{HeldContent, ListenerTable, ListeningClient, LongPollEntry};
+pub(crate) use quota::InstanceQuota;
 pub use record::address;
 use roster_model::{Cause, ClientId, CommittedKey, ConfigKey, HybridTime, Millis, ServiceKey, SteadyTime, Tick};
 pub use selector::RequiredLabels;
@@ -134,11 +138,11 @@ pub struct Registry {
     services: Slots<Arc<Service>>,
     /// Configs that clients listen to.
     configs: Slots<ListenedConfig>,
-    /// Their numbers.
+    /// The number of each config in `configs`.
     listened_to: BTreeMap<Arc<ConfigKey>, ConfigNo>,
-    /// Removed clients that had so much that some of it is still to be removed, and why they were removed.
+    /// Disconnected clients whose entries are still being removed in batches, each with the cause of its disconnect.
     leaving: VecDeque<(ClientNo, Cause)>,
-    /// Those that still have instances to remove. They go first, because subscribers see their instances.
+    /// Like `leaving`, for clients that still have instances. They go first, because subscribers see their instances.
     leaving_providers: VecDeque<(ClientNo, Cause)>,
     /// Listed services without instances, due when lists do not show them any more.
     empty: DelayedTasks<ServiceNo, ()>,
@@ -155,6 +159,7 @@ pub struct Registry {
     revision: HybridTime,
     trace: trace::Trace,
     size: RegistrySize,
+    pub(crate) quota: InstanceQuota,
     /// The time of the current change.
     now: Tick,
     changes: ChangeBatch,
@@ -180,39 +185,41 @@ impl Registry {
             failover: failover::Failover::default(),
             revision: HybridTime::default(),
             trace: trace::Trace::default(),
+            quota: InstanceQuota::default(),
             size: RegistrySize::default(),
             now: Tick::default(),
             changes: ChangeBatch::default(),
         }
     }
 
-    /// For readers on any thread.
+    /// The handle through which any thread reads the registry without the node's lock.
     pub fn views(&self) -> &Arc<Views> {
         &self.views
     }
 
-    /// How much the registry has.
+    /// The current numbers of clients, services, instances and subscriptions.
     pub(crate) fn size(&self) -> RegistrySize {
         RegistrySize { clients: self.clients.count(), encoded_bytes: self.views.encodings.bytes(), ..self.size }
     }
 
-    /// Later changes happen at `now`, and their services get revisions after `time`.
+    /// Sets the time for the following changes: they happen at `now`, and get revisions greater than `time`.
     pub(crate) fn advance(&mut self, now: Tick, time: HybridTime) {
         self.now = now;
         self.revision = self.revision.max(time);
     }
 
-    /// The changes since the last call.
+    /// Takes the changes since the last call, for the node to pass on to pushes and replication.
     pub(crate) fn take_changes(&mut self) -> ChangeBatch {
         std::mem::take(&mut self.changes)
     }
 
+    /// Issues a revision that is greater than all earlier ones of any service.
     fn next_revision(&mut self) -> HybridTime {
         self.revision = self.revision.next();
         self.revision
     }
 
-    /// The service with this number.
+    /// The service with this number. Panics if the number is not in use.
     pub(crate) fn service(&self, service: ServiceNo) -> &Service {
         &self.services[service.slot()]
     }
@@ -227,17 +234,17 @@ impl Registry {
         self.services.get(service.number.slot()).filter(|known| Arc::ptr_eq(known, service)).map(|_| service.number)
     }
 
-    /// The revision of a service.
+    /// The current revision of a service. It grows with each change of its instance list.
     pub(crate) fn revision_of(&self, service: ServiceNo) -> HybridTime {
         self.service(service).lock().revision
     }
 
-    /// The client with this number.
+    /// The client with this number. Panics if the number is not in use.
     pub(crate) fn client(&self, client: ClientNo) -> &Client {
         &self.clients[client.0 as usize]
     }
 
-    /// The same, to be kept.
+    /// The client with this number, as a shared pointer that does not borrow the registry.
     pub(crate) fn shared_client(&self, client: ClientNo) -> Arc<Client> {
         self.clients[client.0 as usize].clone()
     }
@@ -247,7 +254,8 @@ impl Registry {
         self.views.index.read().directory.find(service).map(|service| service.number)
     }
 
-    /// The number of a client, if it exists.
+    /// The number of a client. `None` as soon as its removal has begun. A disconnected client whose publications are
+    /// held is still found.
     pub(crate) fn client_no(&self, client: &ClientId) -> Option<ClientNo> {
         self.views.index.read().clients.get(client).map(|client| client.number)
     }
@@ -262,18 +270,18 @@ impl Registry {
         self.find(service).is_some_and(|service| !self.service(service).lock().publications.is_empty())
     }
 
-    /// How many instances a service has. Lists may not show all of them.
+    /// The number of published instances of a service, including disabled ones, duplicates and those of standby sites.
     pub(crate) fn instances(&self, service: ServiceNo) -> usize {
         self.service(service).lock().instances
     }
 
-    /// How many of them are not imported. Only these can expire.
+    /// How many instances of a service are registered directly, not imported. Only these can expire.
     pub(crate) fn direct_instances(&self, service: ServiceNo) -> usize {
         let view = self.service(service).lock();
         view.instances - view.imports as usize
     }
 
-    /// Whether what a client publishes for a service expires without heartbeats.
+    /// Whether a client's publication for a service expires without heartbeats. False if it is missing or empty.
     pub(crate) fn beats(&self, service: ServiceNo, client: ClientNo) -> bool {
         let publisher = self.publisher(service, client);
         publisher.is_some_and(|publisher| publisher.publication.beating && !publisher.instances().is_empty())
@@ -284,7 +292,8 @@ impl Registry {
         self.service(service).lock().publications.get(&client).cloned()
     }
 
-    /// The next service after `after` that a client publishes for.
+    /// The service with the next number after `after` for which a client publishes, or the first one for `None`.
+    /// Returns `None` at the end.
     pub(crate) fn next_published(&self, client: ClientNo, after: Option<ServiceNo>) -> Option<ServiceNo> {
         self.client(client).lock().publishes.after(after).next()
     }
@@ -293,7 +302,7 @@ impl Registry {
     pub(crate) fn count_subscribers(&self, topic: Topic) -> usize {
         match topic {
             Topic::Service(service) => self.service(service).lock().subscribers.len(),
-            Topic::Config(config) => self.listened(config).listeners.len(),
+            Topic::Config(config) => self.listened(config).listeners,
         }
     }
 
@@ -302,7 +311,8 @@ impl Registry {
         self.service(service).lock().subscribers.get(&client).cloned()
     }
 
-    /// A stamp for the list of a service, greater than `above`. `clock` returns a hybrid time that is not below its argument.
+    /// Issues the timestamp (`lastRefTime`) for a list of a service, greater than `above`. `clock` must return a hybrid
+    /// time that is not below its argument.
     pub(crate) fn stamp(
         &self,
         service: ServiceNo,

@@ -32,7 +32,7 @@ impl<N: Copy + Ord> NumberSet<N> {
         self.after(None)
     }
 
-    /// The greater ones, in order.
+    /// The numbers greater than `after`, in ascending order. All numbers for `None`.
     pub(super) fn after(&self, after: Option<N>) -> impl Iterator<Item = N> {
         let range = (after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
         let others = self.others.iter().flat_map(move |others| others.range(range).copied());
@@ -47,7 +47,7 @@ impl<N: Copy + Ord> NumberSet<N> {
         }
     }
 
-    /// Returns whether it was there.
+    /// Removes a number. Returns whether it was in the set.
     pub(super) fn remove(&mut self, number: N) -> bool {
         if self.least == Some(number) {
             return self.remove_min().is_some();

@@ -1,8 +1,8 @@
 //! Overrides of ephemeral instances end with a deregistration.
 //!
-//! A deregistration needs no majority. So each node that hears of it ends the override in its own registry at once, and then
-//! has it removed from the Raft group (`cluster/raft/expiry.rs`). After any other end of a registration the same process may come back,
-//! so the override stays, and the next registration *inherits* it.
+//! A deregistration needs no quorum. So each node that hears of it ends the override in its own registry at once, and
+//! then has it removed from the Raft group (`cluster/raft/expiry.rs`). After any other end of a registration the same
+//! process may come back, so the override stays, and the next registration *inherits* it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,7 @@ use roster_model::{
 use crate::registry::{ClientNo, Publisher, Registry, ServiceNo, SharedPublisher, address};
 
 impl Registry {
-    /// What a client publishes for a service, if something is set on one of these instances.
+    /// A client's publication for a service, but only if one of its instances has an override or a drain.
     pub(crate) fn overridden(&self, service: &ServiceKey, client: &ClientId) -> Option<SharedPublisher> {
         if self.recorded.is_empty() {
             return None;
@@ -24,14 +24,18 @@ impl Registry {
         publisher.instances().iter().any(|instance| view.override_of(instance).is_some()).then(|| publisher.clone())
     }
 
-    /// Ends the overrides of the instances in `before` that their client has deregistered. `at` is when it did so at another node.
+    /// Ends the overrides of the instances in `before` that their client no longer publishes, and notes them for
+    /// removal from the Raft group.
+    ///
+    /// An override stays if another client already had the address when it was set, or if it was set after `at`. That
+    /// is the time of a deregistration at another node, and `None` for a local one.
     pub(crate) fn end_overrides(&mut self, service: &ServiceKey, before: &Publisher, at: Option<SteadyTime>) {
         let Some(view) = self.find(service).map(|number| self.service(number).view()) else { return };
         let Some(record) = &view.record else { return };
         for address in before.instances().iter().map(address).collect::<BTreeSet<_>>() {
             let Some(value) = record.overrides.get(&address).and_then(|set| set.value.as_ref()) else { continue };
             let was_set_on = |other: &Publisher| other.publication.rank <= value.at;
-            // If very many clients share the address, the override stays without a look at each of them.
+            // If very many clients share the address, keep the override instead of checking each of them.
 
             let is_used = view.at(address.parts()).enumerate().any(|(count, (other, _))| {
                 count == limits::OVERLAPPING || other.client.id == before.client.id || was_set_on(other)
@@ -44,12 +48,14 @@ impl Registry {
         }
     }
 
-    /// The overrides that have ended here but are still in the Raft group, with their times.
+    /// The overrides that a deregistration has ended on this node, but whose removal Raft has not committed yet. Each
+    /// comes with the time at which it was set.
     pub(crate) fn ended_overrides(&self) -> &BTreeMap<CommittedKey, SteadyTime> {
         &self.ended_overrides
     }
 
-    /// Completes changes of overrides that this node proposes `now`.
+    /// Timestamps changes of overrides before this node proposes them. Each also names the override that has already
+    /// ended on this node, if any, so that the state machine does not build on its values.
     pub(crate) fn stamp_amendments(
         &self,
         now: SteadyTime,
@@ -63,13 +69,15 @@ impl Registry {
         }
     }
 
-    /// Notes the overrides that a registration inherits. The same process published `before` until now.
+    /// Records an event for each override that a new registration inherits from an earlier one. `before` is what the
+    /// same process published until now; those addresses inherit nothing.
     pub(super) fn trace_inherited(&mut self, service: ServiceNo, client: ClientNo, before: Option<&Publisher>) {
         if !self.recorded.contains(&service) {
             return;
         }
         let Some(publisher) = self.publisher(service, client) else { return };
-        let (at, published) = (self.next_revision(), publisher.publication.published);
+        let at = self.next_revision();
+        let published = publisher.publication.published;
         let service = &self.services[service.slot()];
         let mut view = service.lock();
         let Some(record) = view.with_overrides() else { return };

@@ -3,8 +3,8 @@
 use std::ops::Bound;
 
 use roster_model::{
-    Address, AmendedMetadata, Amendment, CommittedKey, MetadataOperation, PersistentOperation, Proposal, RegistryError,
-    ServiceKey, Tick, limits,
+    Address, AmendedMetadata, Amendment, ClientId, CommittedKey, MetadataOperation, PersistentOperation, Proposal,
+    RegistryError, ServiceKey, Tick, limits,
 };
 
 use crate::registry::{Registry, ServiceNo};
@@ -13,11 +13,16 @@ use crate::registry::{Registry, ServiceNo};
 const SEARCHED_AT_ONCE: usize = 1_024;
 
 impl Registry {
-    /// Checks whether a proposal can be made, as things stand here. Returns `false` if it would change nothing on any node.
+    /// Checks a proposal against this node's registry. A persistent registration fails beyond the quota or for an
+    /// ephemeral service, and changes of service settings have their own checks. All other kinds pass. Returns `false`
+    /// if the proposal would change nothing.
     pub(crate) fn validate(&self, proposal: &Proposal) -> Result<bool, RegistryError> {
         match proposal {
             Proposal::Metadata(operation) => self.validate_operation(operation),
-            Proposal::Instance(PersistentOperation::Register { service, .. }) => {
+            Proposal::Instance(PersistentOperation::Register { service, instance }) => {
+                let known = self.numbers(service, &ClientId::persistent(&instance.ip, instance.port));
+                let replaced = known.and_then(|(service, client)| self.publisher(service, client));
+                self.check_quota(service, std::slice::from_ref(instance), usize::from(replaced.is_some()))?;
                 let listed = self.listed(service);
                 let is_ephemeral = listed
                     .map(|number| self.service(number).lock())
@@ -28,6 +33,8 @@ impl Registry {
         }
     }
 
+    /// Checks an operation on the settings of a service against this node's registry. Returns `false` if it would
+    /// change nothing, and so need not be proposed.
     fn validate_operation(&self, operation: &MetadataOperation) -> Result<bool, RegistryError> {
         let require = |service| self.listed(service).ok_or_else(|| RegistryError::NoService(service.clone()));
         match operation {
@@ -54,18 +61,23 @@ impl Registry {
         }
     }
 
-    /// Refuses too many bytes of labels: on one instance, together with those that it has, or in one entry of the log.
+    /// Fails if the amendments together exceed the metadata bytes for one log entry, or if the override of any instance
+    /// would exceed its metadata limit after them.
     fn check_labels(&self, service: ServiceNo, amendments: &[(Address, Amendment)]) -> Result<(), RegistryError> {
         let new = |amendment: &Amendment| match &amendment.metadata {
-            AmendedMetadata::Merge(labels) | AmendedMetadata::Replace(labels) => labels.bytes(),
-            AmendedMetadata::Keep | AmendedMetadata::Remove(_) => 0,
+            AmendedMetadata::Merge(labels) | AmendedMetadata::Replace(labels) | AmendedMetadata::Remove(labels) => {
+                labels.bytes()
+            }
+            AmendedMetadata::Keep => 0,
         };
         let all = amendments.iter().map(|(_, amendment)| new(amendment)).sum();
         if all > limits::LABELS_TOGETHER {
             return Err(RegistryError::TooManyLabels(all));
         }
         let record = self.service(service).lock().record.clone();
-        for (address, amendment) in amendments.iter().filter(|(_, amendment)| new(amendment) > 0) {
+        let adds_labels =
+            |amendment: &Amendment| new(amendment) > 0 && !matches!(amendment.metadata, AmendedMetadata::Remove(_));
+        for (address, amendment) in amendments.iter().filter(|(_, amendment)| adds_labels(amendment)) {
             let before =
                 record.as_ref().and_then(|record| record.overrides.get(address)).and_then(|set| set.value.clone());
             let after = amendment.amend(before).metadata.bytes();
@@ -76,13 +88,13 @@ impl Registry {
         Ok(())
     }
 
-    /// A service that lists show.
+    /// The number of a service. `None` if it is unknown or unlisted, for example if it has only subscribers.
     fn listed(&self, key: &ServiceKey) -> Option<ServiceNo> {
         self.find(key).filter(|number| self.service(*number).lock().listed)
     }
 
-    /// The settings that nobody needs any more, of some services after `after`. Also returns the last of these services, to go
-    /// on from. None at the end.
+    /// Scans one batch of services after `after` for expired settings. Returns their keys, and the service to continue
+    /// from, which is `None` at the end.
     pub(crate) fn find_expired(&self, now: Tick, after: Option<ServiceNo>) -> (Vec<CommittedKey>, Option<ServiceNo>) {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
         let mut keys = Vec::new();

@@ -5,8 +5,12 @@ use roster_model::{Attributes, ClientId, Publication, Published, RegistryError, 
 use crate::registry::{Change, ClientNo, Publisher, Registry, ServiceNo, SharedPublisher};
 
 impl Registry {
-    /// Has a client publish this for a service, in place of what it published there before. Adds the service if it is not there,
-    /// and a client that is known by its address. Returns the numbers of both.
+    /// Stores a client's publication for a service, replacing its previous one. Creates the service if necessary, and
+    /// also the client if it is identified by its address. Returns the numbers of both. Repeating the same content
+    /// causes no push, unless the instance was drained.
+    ///
+    /// Fails if the service is persistent, a quota or memory limit is reached, or the client's connection has ended.
+    /// Imports are exempt from these checks.
     pub(crate) fn register(
         &mut self,
         client: &ClientId,
@@ -17,6 +21,13 @@ impl Registry {
             if client.origin().is_some() { self.find(service) } else { self.find_ephemeral(service, &publication)? };
         let known = self.connected(client).ok();
         let before = found.zip(known).and_then(|(service, client)| self.publisher(service, client));
+        if client.origin().is_none() {
+            self.check_quota(
+                service,
+                publication.content.instances(),
+                before.as_ref().map_or(0, |before| before.instances().len()),
+            )?;
+        }
         let client = match known {
             Some(client) => {
                 let bytes = before.as_ref().map_or(0, |before| before.publication.content.bytes());
@@ -29,9 +40,9 @@ impl Registry {
         let service = found.unwrap_or_else(|| self.create(service));
         // Over HTTP a new process has the same id as the last one at its address.
         let same_process = before.clone().filter(|before| !before.client.id.is_address());
-        // After a reconnect clients repeat all their registrations. A repeated one changes nothing, so that no subscriber and no
-        // other node is told of it.
-        // But a drained instance that is registered again has started again.
+        // After a reconnect clients repeat all their registrations. A repeated one changes nothing, so that no
+        // subscriber and no other node is told of it. But a drained instance that is registered again has started
+        // again.
         let is_hidden = |before: &Publisher| found.is_some_and(|number| self.service(number).lock().hides(before));
         let repeated = before.filter(|before| before.publication.content == publication.content && !is_hidden(before));
         let Publication { published, rank, .. } = *repeated.as_ref().map_or(&publication, |before| &before.publication);
@@ -40,9 +51,9 @@ impl Registry {
         Ok((service, client))
     }
 
-    /// Has a client publish this for a service, as its owner or all nodes say. This is never refused, even if the service has
-    /// instances of the other kind here, because nodes must come to agree. Adds the service and the client if they are not
-    /// there. Returns the numbers of both.
+    /// Stores a publication that came from its owner or from the Raft log. Unlike a registration it is never refused,
+    /// even if it mixes ephemeral and persistent instances, because all nodes must converge. Creates the service and
+    /// the client if necessary, and returns their numbers.
     pub fn replicate(
         &mut self,
         client: &ClientId,
@@ -55,7 +66,8 @@ impl Registry {
         (service, client)
     }
 
-    /// The number of a service that takes ephemeral instances. None if it is not there yet.
+    /// The number of the service for an ephemeral registration, or `None` if it does not exist yet. Fails if the
+    /// service is listed as persistent. `publication` only selects the error message.
     fn find_ephemeral(&self, key: &ServiceKey, publication: &Publication) -> Result<Option<ServiceNo>, RegistryError> {
         let Some(number) = self.find(key) else { return Ok(None) };
         let service = self.service(number).lock();
@@ -68,6 +80,8 @@ impl Registry {
         Ok(Some(number))
     }
 
+    /// Stores a publication without any checks, lists the service, and emits the change events. If content and
+    /// registration time are unchanged, subscribers get no push.
     fn publish(&mut self, number: ServiceNo, client: ClientNo, publication: Publication) {
         let changed = Change::ClientChanged { service: number, client };
         let now = SharedPublisher::new(Publisher { client: self.shared_client(client), publication });
@@ -83,7 +97,8 @@ impl Registry {
             }
             return;
         }
-        let (is_first, is_new) = (service.publications.is_empty(), !service.listed);
+        let is_first = service.publications.is_empty();
+        let is_new = !service.listed;
         if is_new {
             service.ephemeral = !now.client.id.is_persistent();
         }
@@ -111,7 +126,8 @@ impl Registry {
         is_published
     }
 
-    /// Removes a publication that its client no longer lists.
+    /// Removes a publication from its service, after the caller has removed it from the client. Starts the expiry of
+    /// the service if that is now empty.
     pub(super) fn forget_publisher(&mut self, number: ServiceNo, client: ClientNo) {
         self.changes.events.push(Change::ClientDeregistered { service: number, client });
         let withdrawn = self.commit_publisher((number, client), None).expect("the index agrees with the client");
@@ -130,7 +146,9 @@ impl Registry {
         let Some(mut now) = self.publisher(number, client).filter(differs).map(SharedPublisher::unwrap_or_clone) else {
             return;
         };
-        now.publication.content.instances_mut().iter_mut().for_each(|instance| instance.healthy = healthy);
+        for instance in now.publication.content.instances_mut() {
+            instance.healthy = healthy;
+        }
         self.changes.events.push(Change::ClientChanged { service: number, client });
         self.commit_publisher((number, client), Some(&SharedPublisher::new(now)));
     }

@@ -20,10 +20,11 @@ use crate::{
 /// `enabled=false`.
 const OVERRIDE_EXPIRY: Millis = 60_000;
 
-/// Settings beside what clients publish. Most services have none.
+/// What operators set on a service, its clusters and its instances. Most services have no record.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ServiceRecord {
-    /// Since when it is of no use while its service is not listed.
+    /// When the record was created or its service last became unlisted. The record of an unlisted service expires
+    /// counting from this time.
     pub(super) idle_since: Tick,
     pub(super) metadata: ServiceMetadata,
     pub(super) clusters: BTreeMap<CompactString, ClusterMetadata>,
@@ -35,7 +36,8 @@ pub(super) struct ServiceRecord {
 /// An instance that is about to stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DrainMark {
-    /// What was registered later is another start, and is shown.
+    /// The drain hides registrations up to this time. A later registration comes from a restarted process, and is
+    /// shown.
     pub at: HybridTime,
     /// Lists of later revisions do not have the instance.
     pub before: HybridTime,
@@ -47,18 +49,18 @@ pub struct DrainMark {
 #[derive(Clone, Debug, Default)]
 pub(super) struct OverrideEntry {
     pub(super) value: Option<Override>,
-    /// The registration, by its time, that is known to have inherited the value.
+    /// The time of the last registration that inherited the override, so that the event is recorded only once.
     pub(super) heir: Option<HybridTime>,
     pub(super) drained: Option<DrainMark>,
 }
 
 impl OverrideEntry {
-    /// Whether a drain hides what was published at that time.
+    /// Whether a drain hides a registration that was made at `published`.
     fn hides(&self, published: HybridTime) -> bool {
         self.drained.is_some_and(|drained| published <= drained.at)
     }
 
-    /// Changes an instance that was published at that time to how it is shown.
+    /// Applies the override and the drain to an instance that was registered at `published`.
     pub(super) fn apply(&self, instance: &mut Instance, published: HybridTime) {
         if let Some(value) = &self.value {
             instance.weight = value.weight.unwrap_or(instance.weight);
@@ -70,7 +72,7 @@ impl OverrideEntry {
 }
 
 impl ServiceRecord {
-    /// Whether it says nothing.
+    /// Whether nothing is set, so that the record can be dropped.
     pub(super) fn is_bare(&self) -> bool {
         self.clusters.is_empty() && self.overrides.is_empty() && self.metadata == ServiceMetadata::default()
     }
@@ -96,15 +98,18 @@ impl ServiceRecord {
         })
     }
 
-    /// What of it nobody needs any more: all of it when its service is `idle`, and what is set on instances that are away for
-    /// [`OVERRIDE_EXPIRY`].
+    /// Appends the keys of expired settings to `keys`: overrides and drains of instances that have been absent for
+    /// [`OVERRIDE_EXPIRY`], and, if the service is `idle`, the settings of the service and its clusters.
     pub(super) fn find_expired(&self, service: &ServiceKey, now: Tick, idle: bool, keys: &mut Vec<CommittedKey>) {
         steps::count(self.absent.len());
         for (address, _) in self.absent.iter().filter(|(_, since)| now.since(**since) >= OVERRIDE_EXPIRY) {
             let set = &self.overrides[address];
-            let of = || (service.clone(), address.clone());
-            keys.extend(set.value.as_ref().map(|_| CommittedKey::Override(of().0, of().1)));
-            keys.extend(set.drained.map(|_| CommittedKey::Drained(of().0, of().1)));
+            if set.value.is_some() {
+                keys.push(CommittedKey::Override(service.clone(), address.clone()));
+            }
+            if set.drained.is_some() {
+                keys.push(CommittedKey::Drained(service.clone(), address.clone()));
+            }
         }
         if idle {
             keys.extend(self.clusters.keys().map(|cluster| CommittedKey::Cluster(service.clone(), cluster.clone())));
@@ -112,21 +117,23 @@ impl ServiceRecord {
         }
     }
 
-    /// What is set on one instance of `service`, to be changed.
+    /// The override entry of an address, created if necessary. If nobody publishes the address, its expiry starts now.
     pub(super) fn on_instance(&mut self, now: Tick, service: &ServiceView, address: Address) -> &mut OverrideEntry {
         self.note_presence(now, &address, service.has(&address));
         self.overrides.entry(address).or_default()
     }
 
+    /// Starts the expiry of the override at an address that is not published, or cancels it if the address is
+    /// published.
     fn note_presence(&mut self, now: Tick, address: &Address, is_published: bool) {
         if is_published {
-            self.absent.remove(address)
+            self.absent.remove(address);
         } else {
-            self.absent.insert(address.clone(), now)
-        };
+            self.absent.insert(address.clone(), now);
+        }
     }
 
-    /// Takes back something that is set on one instance.
+    /// Lets `forget` clear the override or the drain of an instance, and removes the entry if neither is left.
     pub(super) fn forget(&mut self, address: &Address, forget: impl FnOnce(&mut OverrideEntry)) {
         let Some(set) = self.overrides.get_mut(address) else { return };
         forget(set);
@@ -143,24 +150,27 @@ impl ServiceView {
         self.record.as_ref().filter(|record| !record.overrides.is_empty())?.overrides.get(&address(instance))
     }
 
-    /// Whether something that a client publishes was drained.
+    /// Whether a drain hides at least one instance of a publication. Drains from before its registration do not count.
     pub(super) fn hides(&self, publisher: &Publisher) -> bool {
         let mut all = publisher.instances().iter().filter_map(|instance| self.override_of(instance));
         all.any(|set| set.hides(publisher.publication.published))
     }
 
-    /// Whether and when an instance was drained.
+    /// The drain mark of an address, if it has one. A later registration may be visible in spite of it, see
+    /// [`Self::is_drained`].
     pub fn drained(&self, address: &Address) -> Option<DrainMark> {
         self.record.as_ref()?.overrides.get(address)?.drained
     }
 
-    /// Whether a drain hides the instance at an address.
+    /// Whether an address was drained and has no later registration. Also true if nobody publishes the drained address
+    /// any more.
     pub fn is_drained(&self, address: &Address) -> bool {
         let published = self.publisher_at(address).map(|publisher| publisher.publication.published).unwrap_or_default();
         self.drained(address).is_some_and(|drained| drained.at >= published)
     }
 
-    /// Whether an operator drained or disabled the instance at an address, even if it has ended.
+    /// Whether an address has a drain mark or an override that disables it, whether or not an instance is registered
+    /// there now.
     pub fn is_withdrawn(&self, address: &Address) -> bool {
         let set = self.record.as_ref().and_then(|record| record.overrides.get(address));
         set.is_some_and(|set| {
@@ -173,11 +183,12 @@ impl ServiceView {
         self.at(address.parts()).next().is_some()
     }
 
+    /// The record of the service for writing, if it has overrides. It is copied first if readers share it.
     pub(super) fn with_overrides(&mut self) -> Option<&mut ServiceRecord> {
         self.record.as_mut().filter(|record| !record.overrides.is_empty()).map(Arc::make_mut)
     }
 
-    /// These instances came or went. What is set on one stays while it is published, and then waits for it.
+    /// Starts or cancels the expiry of the overrides of instances that were just added or removed.
     pub(super) fn follow_presence<'a>(&mut self, now: Tick, instances: impl Iterator<Item = &'a Instance>) {
         let affected: Vec<Address> = instances.filter(|one| self.override_of(one).is_some()).map(address).collect();
         for address in affected {
@@ -189,7 +200,7 @@ impl ServiceView {
     }
 }
 
-/// The address of an instance, to be kept.
+/// An owned copy of the IP, port and cluster of an instance.
 pub fn address(instance: &Instance) -> Address {
     Address { ip: instance.ip.clone(), port: instance.port, cluster: instance.cluster.clone() }
 }

@@ -16,7 +16,8 @@ const SEARCHED: usize = 100;
 pub struct RequiredLabels(Box<[(CompactString, CompactString)]>);
 
 impl RequiredLabels {
-    /// These labels, each with its value in the first instance that has it. Empty if one has no value.
+    /// Looks up the value of each of `labels` in the first of `instances` that has the label. If any label has no
+    /// value, the result is empty and requires nothing.
     pub(super) fn new<'a>(labels: &[CompactString], instances: impl IntoIterator<Item = &'a Instance>) -> Self {
         let mut values: BTreeMap<&str, Option<&str>> = labels.iter().map(|label| (label.as_str(), None)).collect();
         // One pass, because each search in metadata reads all of it.
@@ -41,7 +42,8 @@ impl RequiredLabels {
 }
 
 impl ServiceView {
-    /// The labels that a consumer and its instances shall have in common.
+    /// The metadata keys that the service's selector compares between a consumer and the instances. Empty without a
+    /// label selector.
     pub(super) fn common_labels(&self) -> &[CompactString] {
         match self.record.as_ref().map(|record| &record.metadata.selector) {
             Some(Selector::Label { labels, .. }) => labels,
@@ -51,7 +53,9 @@ impl ServiceView {
 }
 
 impl Views {
-    /// The selection of a consumer, with what the selector of the service asks for.
+    /// Sets the labels of `selection` to the consumer's own values of those that the service's selector compares. They
+    /// come from the instances that the consumer publishes; if one is missing, no label is required. Without a
+    /// selector, returns `selection` unchanged.
     pub(crate) fn select_for(&self, consumer: &ClientId, service: &ServiceView, selection: Selection) -> Selection {
         let labels = service.common_labels();
         if labels.is_empty() {
@@ -64,7 +68,8 @@ impl Views {
         Selection { labels, ..selection }
     }
 
-    /// What a consumer publishes over its connection, and what is published over HTTP with its IP.
+    /// The publications from which a consumer's labels are read: its own, and then those of HTTP and persistent clients
+    /// with its IP. At most [`SEARCHED`].
     fn publications_of(&self, consumer: &ClientId) -> Vec<SharedPublisher> {
         let index = self.index.read();
         let (ip, _) = consumer.host_port();
@@ -83,7 +88,7 @@ impl Views {
 }
 
 impl Registry {
-    /// A setting of a service changed, which may be its selector.
+    /// Updates the set of services with a selector, after a setting of `service` changed.
     pub(super) fn note_selector(&mut self, service: ServiceNo) {
         if self.service(service).lock().common_labels().is_empty() {
             self.selecting.remove(&service);
@@ -92,7 +97,8 @@ impl Registry {
         }
     }
 
-    /// The services with a selector that a client subscribes to. It gets other instances there if its own labels change.
+    /// The services with a selector that a client subscribes to. It gets other instances there if its own labels
+    /// change.
     pub(crate) fn selecting(&self, client: ClientNo) -> Vec<ServiceNo> {
         let Some(client) = self.clients.get(client.0 as usize).filter(|_| !self.selecting.is_empty()) else {
             return Vec::new();

@@ -1,7 +1,7 @@
 //! A service: who publishes and who subscribes (Nacos `Service` with `ClientServiceIndexesManager`).
 //!
-//! The node changes a service in place. Readers on any thread take a [`ServiceView`], which never changes. Taking one copies
-//! a few pointers, and a later change copies only what it touches.
+//! The node changes a service in place. Readers on any thread take a [`ServiceView`], which never changes. Taking one
+//! copies a few pointers, and a later change copies only what it touches.
 
 use std::{
     num::NonZeroU32,
@@ -29,12 +29,13 @@ use crate::registry::{
 pub struct ServiceNo(NonZeroU32);
 
 impl ServiceNo {
-    /// The number of the service in a slot.
+    /// The number of the service at this index of the table. It is one higher, so that it is never zero.
     pub(super) fn of(slot: usize) -> Self {
         let number = u32::try_from(slot + 1).ok().and_then(NonZeroU32::new);
         Self(number.expect("fewer than 2^32 services"))
     }
 
+    /// The index of the service in the registry's table.
     pub(super) fn slot(self) -> usize {
         self.0.get() as usize - 1
     }
@@ -52,7 +53,7 @@ pub struct Subscriber {
 }
 
 impl Subscriber {
-    /// About the memory that it takes.
+    /// The approximate memory of the subscription, which counts against its client's limit.
     pub(super) fn bytes(&self) -> usize {
         ENTRY_BYTES + self.clusters.len() + self.filter.bytes()
     }
@@ -71,7 +72,7 @@ pub struct Subscription {
 }
 
 impl Subscription {
-    /// How the client describes itself for this service.
+    /// The SDK and application that the client named in this subscription, or else those of its connection.
     pub fn attributes(&self) -> &Attributes {
         self.subscriber.attributes.as_deref().unwrap_or(self.client.attributes())
     }
@@ -97,8 +98,8 @@ impl Publisher {
         self.publication.content.instances()
     }
 
-    /// Of two publishers of an address, lists show the greater one. It is the same on all nodes. A direct registration is greater
-    /// than an import, and the own site greater than another.
+    /// The precedence among publishers of the same address: lists show the greatest, on all nodes alike. A direct
+    /// registration outranks an import, the own site outranks a linked site, and then the later registration wins.
     pub(crate) fn order(&self) -> (bool, bool, SteadyTime, HybridTime, &ClientId) {
         let id = &self.client.id;
         (id.origin().is_none(), id.site().is_none(), self.publication.rank, self.publication.published, id)
@@ -119,23 +120,25 @@ pub struct Service {
 }
 
 impl Service {
-    /// A service whose lists get stamps from `stamp` on.
+    /// An empty, unlisted service. The timestamps (`lastRefTime`) of its lists start at `stamp`.
     pub(super) fn new(number: ServiceNo, key: Arc<ServiceKey>, revision: HybridTime, stamp: Millis) -> Self {
         let view = ServiceView { revision, stamp, ..ServiceView::empty() };
         Self { key, number, view: Mutex::new(view), cached: Mutex::default(), read_until: AtomicU64::new(0) }
     }
 
-    /// A program reads the list without a subscription, and may use it until then. To be called before the list is read.
+    /// Records that a client without a subscription may use the list until `until`, so that a drain can wait for it.
+    /// Call it before reading the list.
     pub fn note_read(&self, until: Tick) {
         self.read_until.fetch_max(until.0, Ordering::Relaxed);
     }
 
-    /// Until when the lists that were read so far may be used.
-    pub(super) fn read_until(&self) -> Tick {
+    /// Until when clients without a subscription may still use a list that they read, so a drain must wait. It is the
+    /// greatest time given to [`Service::note_read`], or zero.
+    pub fn read_until(&self) -> Tick {
         Tick(self.read_until.load(Ordering::Relaxed))
     }
 
-    /// The service as it is now.
+    /// An immutable snapshot of the service. It is cheap, because it shares its data.
     pub fn view(&self) -> ServiceView {
         self.lock().clone()
     }
@@ -146,7 +149,7 @@ impl Service {
         (self, view)
     }
 
-    /// The service itself. Lock only the history meanwhile, and hold it for a few steps only.
+    /// Locks the current state of the service. Hold the guard only briefly, and lock nothing but the history meanwhile.
     pub(super) fn lock(&self) -> MutexGuard<'_, ServiceView> {
         self.view.lock()
     }
@@ -170,7 +173,7 @@ pub struct ServiceView {
     pub listed: bool,
     /// Whether its instances are ephemeral.
     pub ephemeral: bool,
-    /// Whether the next direct registration decides that, because the last instances were all imported.
+    /// Whether the next direct registration decides `ephemeral`, because the last instances were all imported.
     pub(super) takes_any_kind: bool,
     /// The greatest stamp of its lists so far.
     stamp: Millis,
@@ -182,8 +185,8 @@ pub struct ServiceView {
     pub(super) record: Option<Arc<ServiceRecord>>,
     pub(super) addresses: Addresses,
     pub(super) sites: ServedSites,
-    /// The last change in the history.
-    pub(super) marked: u64,
+    /// The number of the service's latest change in the history.
+    pub(super) last_change: u64,
     /// The hash of all that watchers see of it.
     pub(super) hash: StateHash,
 }
@@ -195,19 +198,20 @@ impl ServiceView {
         Self { ephemeral: true, is_stamped: true, ..Self::default() }
     }
 
-    /// Readers can see a change.
+    /// Gives the service a new revision after a change that readers can see. Its next list gets a greater timestamp.
     pub(super) fn changed(&mut self, revision: HybridTime) {
         self.revision = revision;
         self.is_stamped = false;
     }
 
-    /// The least stamp that the next list may have.
+    /// The lowest timestamp (`lastRefTime`) for the next list: that of the last list, plus one if the service has
+    /// changed since.
     pub(super) fn least_stamp(&self) -> Millis {
         if self.is_stamped { self.stamp } else { self.stamp + 1 }
     }
 
-    /// A stamp for a list, greater than `above`. Different lists never have the same one. `clock` returns a hybrid time that is
-    /// not below its argument.
+    /// Issues the timestamp (`lastRefTime`) for a list, greater than `above`. Different revisions never share a
+    /// timestamp. `clock` must return a hybrid time that is not below its argument.
     pub(super) fn next_stamp(&mut self, above: Option<Millis>, clock: impl FnOnce(Millis) -> Millis) -> Millis {
         let stamp = clock(self.least_stamp().max(above.map_or(0, |above| above + 1)));
         self.stamp = self.stamp.max(stamp);
@@ -215,7 +219,8 @@ impl ServiceView {
         stamp
     }
 
-    /// Sets what a client publishes. Returns what it published before.
+    /// Sets a client's publication, or removes it for `None`, and updates the counts and the address index, but not the
+    /// revision. Returns the previous publication.
     pub(super) fn replace(&mut self, client: ClientNo, publisher: Option<&SharedPublisher>) -> Option<SharedPublisher> {
         let replaced = match publisher {
             Some(publisher) => self.publications.insert(client, publisher.clone()),
@@ -234,13 +239,16 @@ impl ServiceView {
         replaced
     }
 
-    /// How many instances are published at this site.
+    /// The number of published instances, without those imported from linked sites. Other imports count.
     pub fn local_instances(&self) -> usize {
         self.instances - self.site_imports as usize
     }
 
-    /// Whether it is ephemeral after `added` has begun to publish, or after another change of its publications. Imports do not
-    /// decide that, and all nodes must agree in whatever order they got settings, imports and direct registrations.
+    /// Returns whether the service is ephemeral after a change of its publications, for the caller to store, and
+    /// updates `takes_any_kind`. `added` is the new publisher, if any.
+    ///
+    /// The first direct registration decides, not an import, so that all nodes agree in whatever order they received
+    /// settings, imports and registrations.
     pub(super) fn follow_kind(&mut self, added: Option<&ClientId>) -> bool {
         let direct = self.publications.len() - self.imports as usize;
         match added.filter(|client| direct == 1 && client.origin().is_none()) {
@@ -255,7 +263,7 @@ impl ServiceView {
         }
     }
 
-    /// Whether the service can be removed.
+    /// Whether the service can be removed: it is unlisted, and has no settings, publications or subscribers.
     pub(super) fn is_unused(&self) -> bool {
         !self.listed && self.record.is_none() && self.publications.is_empty() && self.subscribers.is_empty()
     }

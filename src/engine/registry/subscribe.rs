@@ -7,8 +7,8 @@ use roster_model::{ClientId, RegistryError, ServiceKey};
 use crate::registry::{Change, ClientNo, Registry, ServiceNo, Subscriber, Subscription};
 
 impl Registry {
-    /// Subscribes a client to a service, in place of its earlier subscription. Nobody need publish the service. Returns the
-    /// numbers of both.
+    /// Subscribes a client to a service, replacing its earlier subscription, and returns the numbers of both. Creates
+    /// an unlisted service if necessary. Fails if the client is disconnected, or would exceed its memory limit.
     pub(crate) fn subscribe(
         &mut self,
         client: &ClientId,
@@ -37,7 +37,7 @@ impl Registry {
         Ok((service, number))
     }
 
-    /// Ends the subscription of a client to a service, if there is one.
+    /// Ends the subscription of a client to a service, if there is one. Also removes the service if that is now unused.
     pub(crate) fn unsubscribe(&mut self, service: ServiceNo, client: ClientNo) {
         let subscribed = self.client(client).lock().subscribes.remove(service);
         if subscribed {
@@ -45,7 +45,8 @@ impl Registry {
         }
     }
 
-    /// Removes a subscription that its client no longer lists.
+    /// Removes a subscription from its service, after the caller has removed it from the client. Also removes the
+    /// service if that is now unused.
     pub(super) fn forget_subscriber(&mut self, service: ServiceNo, client: ClientNo) {
         let removed = self.service(service).lock().subscribers.remove(&client);
         let removed = removed.expect("the index agrees with the client");
@@ -55,8 +56,8 @@ impl Registry {
         self.forget_if_unused(service);
     }
 
-    /// Refuses a change after which a connection would take more memory than it may. A client that is known by its address has
-    /// one instance only, so it has no limit.
+    /// Fails if keeping `more` bytes in place of `instead_of` would make a connection grow beyond its memory limit.
+    /// Reserves nothing. Clients that are identified by their address have no limit.
     pub(super) fn check_room(&self, client: ClientNo, more: usize, instead_of: usize) -> Result<(), RegistryError> {
         let client = self.client(client);
         let kept = client.lock().kept + more - instead_of;

@@ -1,7 +1,7 @@
 //! Collects events of the registry for the flight recorder.
 //!
-//! An entry shares what the registry had, so that noting it takes a few steps under the node's lock. Whoever takes the entries has
-//! them described as [`Event`]s outside of it.
+//! An entry only holds pointers to the registry's data, so recording it under the node's lock is cheap. The caller that
+//! takes the entries turns them into [`Event`]s after it has released the lock.
 
 use std::{cell::LazyCell, collections::BTreeMap, sync::Arc};
 
@@ -27,25 +27,27 @@ enum TraceKind {
     Published { before: Option<SharedPublisher>, now: Option<SharedPublisher>, cause: Cause },
     /// A publication got a lease.
     Held { publisher: SharedPublisher, lease: Millis, cause: Cause },
-    /// Something rare, with the instance that it is about.
+    /// A rare event that is built right away, with the address of its instance, if it is about an instance.
     Described(Box<(Option<Address>, EventKind)>),
 }
 
 /// The entries since the last call of [`Registry::take_trace`].
 #[derive(Debug, Default)]
 pub(super) struct Trace {
-    /// Whether somebody takes them.
+    /// Whether a flight recorder takes the entries. If not, nothing is recorded.
     is_on: bool,
     /// Why the registry changes now.
     pub(super) cause: Cause,
     entries: Vec<TraceEntry>,
-    /// The number of entries and of instances in them.
+    /// The number of entries plus the instances in them. It is limited by [`limits::TRACE`].
     weight: usize,
     /// Entries for which there was no room.
     lost: u64,
 }
 
 impl Trace {
+    /// Appends an entry that refers to `weight` instances. If the trace is full, counts the entry as lost instead. Does
+    /// nothing while tracing is off.
     fn add(&mut self, at: HybridTime, service: &Arc<ServiceKey>, weight: usize, what: TraceKind) {
         if self.weight >= limits::TRACE {
             self.lost += 1;
@@ -60,23 +62,28 @@ impl Trace {
         self.add(at, key, 0, TraceKind::Described(Box::new((address, kind))));
     }
 
-    /// Whether the current change is recorded. What a starting node loads happened earlier.
+    /// Whether the current change is recorded. Data that a starting node loads is not, because those changes happened
+    /// earlier.
     fn is_recording(&self) -> bool {
         self.is_on && self.cause != Cause::Loaded
     }
 }
 
 impl ServiceCommit<'_> {
-    /// A client publishes `now` instead of `before`. Another site records its own instances.
+    /// Records that a client publishes `now` instead of `before`. Instances of linked sites are skipped, because each
+    /// site records its own.
     pub(super) fn trace_publisher(&mut self, before: Option<&SharedPublisher>, now: Option<&SharedPublisher>) {
         if self.trace.is_recording() && before.or(now).is_none_or(|one| one.client.id.site().is_none()) {
             let weight = [before, now].into_iter().flatten().map(|publisher| publisher.instances().len()).sum();
-            let (before, now, cause) = (before.cloned(), now.cloned(), self.trace.cause.clone());
+            let before = before.cloned();
+            let now = now.cloned();
+            let cause = self.trace.cause.clone();
             self.trace.add(self.revision, self.key, weight, TraceKind::Published { before, now, cause });
         }
     }
 
-    /// Any other event of this commit.
+    /// Records an event of this commit for the flight recorder, unless tracing is off or the change only loads existing
+    /// data. `address` is `None` if the event is about the whole service.
     pub(super) fn trace_event(&mut self, address: Option<Address>, kind: EventKind) {
         if self.trace.is_recording() {
             self.trace.event(self.revision, self.key, address, kind);
@@ -85,17 +92,17 @@ impl ServiceCommit<'_> {
 }
 
 impl Registry {
-    /// From now on [`Registry::take_trace`] returns what happens.
+    /// Starts collecting events for the flight recorder. The caller must fetch them with [`Registry::take_trace`].
     pub(crate) fn enable_trace(&mut self) {
         self.trace.is_on = true;
     }
 
-    /// Later changes happen for this reason.
+    /// Sets the cause that the flight recorder shows for all following changes, until the next call.
     pub(crate) fn set_cause(&mut self, cause: Cause) {
         self.trace.cause = cause;
     }
 
-    /// Why the last change happened.
+    /// The cause of the current changes, as last set by [`Registry::set_cause`].
     pub(crate) fn cause(&self) -> &Cause {
         &self.trace.cause
     }
@@ -105,7 +112,8 @@ impl Registry {
         !self.trace.entries.is_empty()
     }
 
-    /// Puts what happened since the last call into `entries`, which must be empty. Returns how many entries were lost since then.
+    /// Puts what happened since the last call into `entries`, which must be empty. Returns how many entries were lost
+    /// since then.
     pub(crate) fn take_trace(&mut self, entries: &mut Vec<TraceEntry>) -> u64 {
         debug_assert!(entries.is_empty(), "whoever takes the trace has used the last one");
         std::mem::swap(&mut self.trace.entries, entries);
@@ -113,13 +121,16 @@ impl Registry {
         std::mem::take(&mut self.trace.lost)
     }
 
-    /// Notes that a publication stays for `lease` milliseconds, and will then end for this cause.
+    /// Records for the flight recorder that a publication stays for `lease` milliseconds, and will then end for
+    /// `cause`. Starts no lease itself. Skipped if the publication is gone, or the trace is half full.
     pub(crate) fn trace_hold(&mut self, (service, client): (ServiceNo, ClientNo), lease: Millis, cause: Cause) {
-        // A lost node may leave more holds than the trace has room for. They must not displace the changes of lists.
+        // A failed node may leave more leases than the trace has room for. Leases get only half of the room, so that
+        // they do not displace the changes of lists.
         let Some(publisher) = self.publisher(service, client).filter(|_| self.trace.weight < limits::TRACE / 2) else {
             return;
         };
-        let (at, weight) = (self.next_revision(), publisher.instances().len());
+        let at = self.next_revision();
+        let weight = publisher.instances().len();
         self.trace.add(at, &self.services[service.slot()].key, weight, TraceKind::Held { publisher, lease, cause });
     }
 
@@ -129,7 +140,8 @@ impl Registry {
         self.trace.event(at, &self.services[service.slot()].key, None, event);
     }
 
-    /// Applies and notes what somebody sets on a service. Instances are noted when they are published.
+    /// Applies a committed change, and records what an operator set on the service or its instances. Persistent
+    /// instances are not recorded here, but when they are published.
     pub(super) fn apply_traced(&mut self, change: CommittedChange) {
         use CommittedChange::{Gone, Put};
         let is_instance = matches!(change, Put(CommittedValue::Instance { .. }) | Gone(CommittedKey::Instance(..)));
@@ -150,7 +162,9 @@ impl Registry {
             Gone(CommittedKey::Drained(_, address)) => (Some(address), EventKind::Drained { at: None, by }),
             _ => (None, EventKind::Configured(by)),
         };
-        let (at, before, address) = (self.next_revision(), self.shown_at(&service, address), address.cloned());
+        let at = self.next_revision();
+        let before = self.shown_at(&service, address);
+        let address = address.cloned();
         self.apply_change(change);
         if let EventKind::Set { changes, .. } = &mut kind
             && let Some((before, now)) = before.zip(self.shown_at(&service, address.as_ref()))
@@ -160,30 +174,38 @@ impl Registry {
         self.trace.event(at, &Arc::new(service), address, kind);
     }
 
+    /// The instance at an address as readers see it, with overrides and probe results applied. `None` if there is none,
+    /// or `address` is `None`.
     fn shown_at(&self, service: &ServiceKey, address: Option<&Address>) -> Option<Instance> {
         Some(self.service(self.find(service)?).lock().instance(address?)?.1)
     }
 }
 
 impl TraceEntry {
-    /// Describes what happened to each instance.
+    /// Turns the entry into events for the flight recorder, and passes each to `add`. One entry may affect many
+    /// instances.
     pub fn describe(self, mut add: impl FnMut(Event)) {
         let Self { at, service, what } = self;
-        let mut of = |address, kind| add(Event { at, ahead: 0, service: Some(service.clone()), address, kind });
+        let mut emit = |address, kind| add(Event { at, ahead: 0, service: Some(service.clone()), address, kind });
         match what {
             TraceKind::Published { before, now, cause } => {
-                compare(before.as_deref(), now.as_deref(), &cause, |instance, kind| of(Some(address(instance)), kind));
+                compare(before.as_deref(), now.as_deref(), &cause, |instance, kind| {
+                    emit(Some(address(instance)), kind);
+                });
             }
             TraceKind::Held { publisher, lease, cause } => {
                 let held = EventKind::Held { client: publisher.client.id.clone(), lease, cause };
-                publisher.instances().iter().for_each(|instance| of(Some(address(instance)), held.clone()));
+                for instance in publisher.instances() {
+                    emit(Some(address(instance)), held.clone());
+                }
             }
-            TraceKind::Described(event) => of(event.0, event.1),
+            TraceKind::Described(event) => emit(event.0, event.1),
         }
     }
 }
 
-/// Finds out what happened to each instance when a client publishes `now` instead of `before`.
+/// Calls `add` with an event for each instance that was registered, changed or ended, or whose health changed, when a
+/// client's publication went from `before` to `now`. `None` stands for no publication.
 fn compare(
     before: Option<&Publisher>,
     now: Option<&Publisher>,
@@ -191,13 +213,15 @@ fn compare(
     mut add: impl FnMut(&Instance, EventKind),
 ) {
     let [old, new] = [before, now].map(|publisher| publisher.map_or(&[][..], Publisher::instances));
-    let (in_old, in_new) = (by_address(old), by_address(new));
+    let in_old = by_address(old);
+    let in_new = by_address(new);
     if let Some(Publisher { client, publication }) = now {
         let published = publication.published;
         // Somebody who registers the same again has started again, see `Registry::register`.
         let is_restart = before.is_some_and(|before| publication.is_restart_of(&before.publication));
         for (place, instance) in new.iter().enumerate() {
-            let (client_id, cause) = (client.id.clone(), cause.clone());
+            let client_id = client.id.clone();
+            let cause = cause.clone();
             let Some(known) = in_old(place, instance).filter(|_| !is_restart) else {
                 let agent = client.attributes().agent.clone();
                 add(instance, EventKind::Registered { client: client_id, agent, published, cause });
@@ -218,14 +242,17 @@ fn compare(
     if let Some(Publisher { client, publication }) = before {
         let cause = if now.is_some() { &Cause::Instead } else { cause };
         for (_, instance) in old.iter().enumerate().filter(|(place, instance)| in_new(*place, instance).is_none()) {
-            let (client, published, zone) = (client.id.clone(), publication.published, instance.zone().into());
+            let client = client.id.clone();
+            let published = publication.published;
+            let zone = instance.zone().into();
             let ended = EventKind::Ended { client, published, cause: cause.clone(), zone, healthy: instance.healthy };
             add(instance, ended);
         }
     }
 }
 
-/// Finds the instance among `all` with the same address as another one. Most are at the same place, and need no index.
+/// Returns a function that finds the instance in `all` with the same address as a given instance. It tries the given
+/// position first, and builds an index only if that fails, because most batches keep their order.
 fn by_address<'a>(all: &'a [Instance]) -> impl Fn(usize, &'a Instance) -> Option<&'a Instance> {
     let index = LazyCell::new(|| all.iter().map(|one| (one.address(), one)).collect::<BTreeMap<_, _>>());
     move |place, other| {
@@ -233,6 +260,7 @@ fn by_address<'a>(all: &'a [Instance]) -> impl Fn(usize, &'a Instance) -> Option
     }
 }
 
+/// How the weight, the `enabled` flag and the labels of an instance changed. Health has its own event.
 fn difference(before: &Instance, now: &Instance) -> InstanceDiff {
     InstanceDiff {
         weight: (before.weight != now.weight).then_some((before.weight, now.weight)),
@@ -243,7 +271,9 @@ fn difference(before: &Instance, now: &Instance) -> InstanceDiff {
 
 /// The keys of labels that were added, changed or removed. Both instances have their labels in the order of the keys.
 fn changed_keys(before: &Instance, now: &Instance) -> Vec<CompactString> {
-    let (mut old, mut new, mut keys) = (before.metadata.iter().peekable(), now.metadata.iter().peekable(), Vec::new());
+    let mut old = before.metadata.iter().peekable();
+    let mut new = now.metadata.iter().peekable();
+    let mut keys = Vec::new();
     loop {
         let key = match (old.peek(), new.peek()) {
             (None, None) => return keys,

@@ -24,7 +24,7 @@ pub(super) type InstanceAddress<'a> = (&'a str, u16, &'a str);
 /// Selects instances for a reader.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Selection {
-    /// Their clusters.
+    /// The clusters whose instances are selected.
     pub filter: ClusterFilter,
     /// Whether to leave out unhealthy ones.
     pub healthy_only: bool,
@@ -33,7 +33,7 @@ pub struct Selection {
 }
 
 impl Selection {
-    /// The memory that it takes beside itself.
+    /// The heap memory of the selection, in bytes.
     pub(super) fn bytes(&self) -> usize {
         self.filter.bytes() + self.labels.bytes()
     }
@@ -64,15 +64,16 @@ pub struct ServiceDetail {
 }
 
 impl ServiceView {
-    /// All instances with their publishers, in the order of lists. If two have the same address, only the newer one: the C# SDK
-    /// throws on a list with both.
+    /// The instances with their publishers, sorted by address, with overrides and probe results applied. Includes
+    /// disabled and unhealthy ones, but not those of unused standby sites. Each address appears once, from the
+    /// publisher with the highest precedence: the C# SDK throws on duplicates.
     pub fn visible(&self) -> impl Iterator<Item = (&ClientId, Cow<'_, Instance>)> {
         let newest = self.newest().into_values();
         newest.map(|(publisher, instance)| (&publisher.client.id, self.shown(publisher, instance)))
     }
 
-    /// The healthy instances as their clients publish them, each with the time of its registration. Disabled ones are among them,
-    /// and those of other sites are not.
+    /// The healthy instances as their clients publish them, each with the time of its registration. Disabled ones are
+    /// among them, and those of other sites are not.
     pub fn healthy(&self) -> impl Iterator<Item = (&Instance, HybridTime)> {
         let healthy = self.newest().into_values().filter(|(publisher, instance)| {
             publisher.client.id.site().is_none() && self.is_healthy(publisher, instance)
@@ -80,12 +81,13 @@ impl ServiceView {
         healthy.map(|(publisher, instance)| (instance, publisher.publication.published))
     }
 
-    /// Whether health checks found out anything.
+    /// Whether probes have stored a health status for any instance of the service.
     pub fn has_statuses(&self) -> bool {
         !self.statuses.is_empty()
     }
 
-    /// The newest instance at each address, with its publisher.
+    /// For each address, the instance of the publisher with the highest [`Publisher::order`], without overrides. Unused
+    /// standby sites are left out.
     fn newest(&self) -> BTreeMap<InstanceAddress<'_>, (&Publisher, &Instance)> {
         let mut newest: BTreeMap<_, (&Publisher, &Instance)> = BTreeMap::new();
         for publisher in self.publications.values().filter(|publisher| self.sites.shows(&publisher.client.id)) {
@@ -103,13 +105,15 @@ impl ServiceView {
         newest
     }
 
-    /// What health checks found out about the visible instance at an address.
+    /// The last health change that probes found for the visible instance at an address. `None` if there is no such
+    /// instance, or probes never changed its health.
     pub fn status_at(&self, address: &Address) -> Option<&HealthStatus> {
         let (publisher, instance) = self.newest_at(address)?;
         self.status(publisher.client.number, instance)
     }
 
-    /// Within one batch the last one counts.
+    /// The instance that readers see at an address, with its publisher. If a batch repeats the address, its last
+    /// instance counts.
     fn newest_at<'a>(&'a self, address: &'a Address) -> Option<(&'a Publisher, &'a Instance)> {
         self.at(address.parts())
             .filter(|(publisher, _)| self.sites.shows(&publisher.client.id))
@@ -121,13 +125,14 @@ impl ServiceView {
         self.newest_at(address).map(|(publisher, _)| publisher)
     }
 
-    /// The visible instance at an address, with its publisher.
+    /// A copy of the visible instance at an address, even a disabled one, with overrides and probe results applied, and
+    /// the id of its publisher.
     pub fn instance(&self, address: &Address) -> Option<(ClientId, Instance)> {
         self.newest_at(address)
             .map(|(publisher, instance)| (publisher.client.id.clone(), self.shown(publisher, instance).into_owned()))
     }
 
-    /// Applies what operators set on the instance, and what health checks found out.
+    /// The instance as readers see it: with its override, drain and probe result applied. Borrowed if none applies.
     pub(super) fn shown<'a>(&'a self, publisher: &Publisher, instance: &'a Instance) -> Cow<'a, Instance> {
         let mut shown = Cow::Borrowed(instance);
         if let Some(set) = self.override_of(instance) {
@@ -140,7 +145,7 @@ impl ServiceView {
         shown
     }
 
-    /// Numbers about the service.
+    /// Counts the visible instances, the healthy ones and their clusters, for lists of services.
     pub fn summary(&self) -> ServiceSummary {
         let mut summary = ServiceSummary { threshold: self.threshold(), ..ServiceSummary::default() };
         let mut clusters = BTreeSet::new();
@@ -155,12 +160,13 @@ impl ServiceView {
         summary
     }
 
-    /// The protection threshold, if one is set. With 0 it protects only if all instances are unhealthy.
+    /// The protection threshold, if one is set: when the healthy share of a list is at or below it, all instances are
+    /// shown as healthy.
     pub(super) fn threshold(&self) -> Option<f64> {
         self.record.as_ref()?.metadata.protect_threshold
     }
 
-    /// The service as operators see it.
+    /// The kind and the settings of the service, with the settings of each cluster that has a visible instance.
     pub fn detail(&self) -> ServiceDetail {
         let record = self.record.as_deref();
         let names: BTreeSet<CompactString> = self.visible().map(|(_, instance)| instance.cluster.clone()).collect();
@@ -171,14 +177,15 @@ impl ServiceView {
         }
     }
 
-    /// The subscriptions, by the address of the client.
+    /// All subscriptions to the service, sorted by the address of the client.
     pub fn subscriptions(&self) -> Vec<&Subscription> {
         let mut all: Vec<&Subscription> = self.subscribers.values().map(|subscription| &**subscription).collect();
         all.sort_by(|a, b| (a.client.id.host_port(), &a.client.id).cmp(&(b.client.id.host_port(), &b.client.id)));
         all
     }
 
-    /// The instances that clients shall call: those that lists show as healthy, and that have a weight.
+    /// The instances that clients should call: enabled, at the site in use, with a positive weight, and healthy. Once
+    /// the protection threshold is reached, unhealthy ones are included too.
     pub fn callable(&self) -> Vec<Cow<'_, Instance>> {
         let mut shown: Vec<_> = self.visible().map(|(_, instance)| instance).filter(|one| self.serves(one)).collect();
         let protected = is_protected(self.threshold(), shown.iter().filter(|one| one.healthy).count(), shown.len());
@@ -187,7 +194,8 @@ impl ServiceView {
     }
 }
 
-/// Whether so few instances of a list are healthy that all of them count as healthy.
+/// Whether the share `healthy / all` is at or below the protection threshold, so that all instances count as healthy.
+/// False without a threshold, and for an empty list.
 pub(super) fn is_protected(threshold: Option<f64>, healthy: usize, all: usize) -> bool {
     threshold.is_some_and(|threshold| all > 0 && healthy as f64 / all as f64 <= threshold)
 }

@@ -1,7 +1,7 @@
 //! Concurrent read access to the registry, without the node's lock.
 //!
-//! The node changes services and clients in place, and an index when one is added or removed. Each lock is held for a few steps
-//! only. Lock the index first, then one service or client. The history comes last.
+//! The node changes services and clients in place, and an index when one is added or removed. Each lock is held for a
+//! few steps only. Lock the index first, then one service or client. The history comes last.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,12 +17,12 @@ use roster_model::{
 };
 
 use crate::registry::{
-    Client, Service, ServiceNo, ServiceView, StateHash, directory::Directory, encodings::Encodings,
+    Client, ListenerTable, Service, ServiceNo, ServiceView, StateHash, directory::Directory, encodings::Encodings,
     history::ChangeHistory, number_set::NumberSet,
 };
 
-/// The most services or clients that are searched while the index is locked once.
-pub(super) const STRETCH: usize = 1_000;
+/// How many services or clients a scan reads at most before it releases the lock of the index.
+pub(super) const SCAN_BATCH: usize = 1_000;
 
 /// Services, clients and encoded lists, for readers on any thread.
 #[derive(Debug)]
@@ -30,6 +30,10 @@ pub struct Views {
     pub(super) index: RwLock<ViewIndex>,
     pub(super) encodings: Encodings,
     pub(super) history: Mutex<ChangeHistory>,
+    /// Who listens to configs.
+    pub listeners: Arc<ListenerTable>,
+    /// The services whose callers get another site.
+    pub(super) failed_over: Mutex<BTreeSet<Arc<ServiceKey>>>,
 }
 
 /// Finds services and clients.
@@ -52,7 +56,8 @@ impl ViewIndex {
         self.services[number.slot()].as_ref()
     }
 
-    /// Adds a service. Its lists are newer than the empty ones before.
+    /// Adds an unlisted service. Its timestamps continue from those of the empty lists that clients got while it did
+    /// not exist.
     pub(super) fn insert(&mut self, number: ServiceNo, key: &ServiceKey, revision: HybridTime) -> Arc<Service> {
         let service = Arc::new(Service::new(number, Arc::new(key.clone()), revision, *self.absent_stamp.get_mut()));
         let slot = number.slot();
@@ -65,7 +70,7 @@ impl ViewIndex {
         service
     }
 
-    /// Lists show a service from now on, or not any more.
+    /// Updates the index after a service became listed or unlisted.
     pub(super) fn set_listed(&mut self, service: &Service, listed: bool) {
         self.directory.count_listed(&service.key, listed);
         if listed {
@@ -75,7 +80,8 @@ impl ViewIndex {
         }
     }
 
-    /// Removes a service. Later empty lists are newer than its own.
+    /// Removes a service. The empty lists that clients get from now on must not have older timestamps than its last
+    /// list, or clients would ignore them.
     pub(super) fn remove(&mut self, service: &Service) {
         let stamp = self.absent_stamp.get_mut();
         *stamp = service.lock().least_stamp().max(*stamp);
@@ -85,9 +91,10 @@ impl ViewIndex {
     }
 }
 
-fn clients_after(all: &BTreeMap<ClientId, Arc<Client>>, last: Option<&Arc<Client>>, most: usize) -> Vec<Arc<Client>> {
+/// At most `limit` clients whose ids follow that of `last`, in order. `None` starts at the first.
+fn clients_after(all: &BTreeMap<ClientId, Arc<Client>>, last: Option<&Arc<Client>>, limit: usize) -> Vec<Arc<Client>> {
     let start = last.map_or(Bound::Unbounded, |last| Bound::Excluded(&last.id));
-    all.range((start, Bound::Unbounded)).take(most).map(|(_, client)| client.clone()).collect()
+    all.range((start, Bound::Unbounded)).take(limit).map(|(_, client)| client.clone()).collect()
 }
 
 /// What a client does.
@@ -104,22 +111,36 @@ pub struct ClientDetail {
 }
 
 impl Views {
-    /// An empty registry, which keeps encoded lists of `budget` bytes.
+    /// Empty views, whose cache of encoded lists may use up to `budget` bytes.
     pub(super) fn new(budget: usize) -> Self {
-        Self { index: RwLock::default(), encodings: Encodings::new(budget), history: Mutex::default() }
+        Self {
+            index: RwLock::default(),
+            encodings: Encodings::new(budget),
+            history: Mutex::default(),
+            listeners: Arc::default(),
+            failed_over: Mutex::default(),
+        }
     }
 
-    /// The index, to be changed by the node.
+    /// The services whose callers get another site instead of their own.
+    pub fn failed_over(&self) -> Vec<Arc<Service>> {
+        let keys = self.failed_over.lock().clone();
+        keys.iter().filter_map(|key| self.find(key)).collect()
+    }
+
+    /// Locks the index for writing. Only the node does this.
     pub(super) fn change(&self) -> RwLockWriteGuard<'_, ViewIndex> {
         self.index.write()
     }
 
-    /// A service, if it exists. Lists may not show it.
+    /// A service by its key, even an unlisted one that has only subscribers or settings.
     pub fn find(&self, key: &ServiceKey) -> Option<Arc<Service>> {
         self.index.read().directory.find(key).cloned()
     }
 
-    /// A service, if it exists, and a stamp for its list. `clock` returns a hybrid time that is not below its argument.
+    /// Looks up a service with its view, and atomically issues the timestamp (`lastRefTime`) for its list. An unknown
+    /// service gives `None`, with the timestamp for an empty list. `clock` must return a hybrid time that is not below
+    /// its argument.
     pub(crate) fn stamped(
         &self,
         key: &ServiceKey,
@@ -136,42 +157,45 @@ impl Views {
         (None, *stamp)
     }
 
-    /// The services after `after`, as long as they are `within`, by namespace, group and name. Finds all that exist during the
-    /// whole search.
+    /// Scans the services after `after`, ordered by namespace, group and name, until `within` returns false. Services
+    /// that are added or removed during the scan may be missed.
     pub(crate) fn services_behind(
         &self,
         after: ServiceKey,
         within: impl Fn(&ServiceKey) -> bool,
     ) -> impl Iterator<Item = Arc<Service>> {
-        let all = self.walk(move |index, last: Option<&Arc<Service>>, most| {
-            index.directory.behind(last.map_or(&after, |last| &last.key)).take(most).cloned().collect()
+        let all = self.walk(move |index, last: Option<&Arc<Service>>, limit| {
+            index.directory.behind(last.map_or(&after, |last| &last.key)).take(limit).cloned().collect()
         });
         all.take_while(move |service| within(&service.key))
     }
 
-    /// The services of one namespace, or of all.
+    /// Scans the services of one namespace, or of all for `None`, in the order of their keys. Includes unlisted
+    /// services.
     pub fn services(&self, namespace: Option<&str>) -> impl Iterator<Item = Arc<Service>> {
         let first = ServiceKey { namespace: namespace.unwrap_or_default().into(), ..ServiceKey::default() };
         self.services_behind(first, move |key| namespace.is_none_or(|wanted| key.namespace == wanted))
     }
 
-    /// The hash of all services. It is the same on all nodes with the same instances.
+    /// The hash of all listed services with their instances, settings and health statuses. Nodes with the same data
+    /// have the same hash.
     pub fn state(&self) -> StateHash {
         self.history.lock().hash
     }
 
-    /// Services that somebody subscribes to, but nobody publishes. Looks at `STRETCH` services that lists do not show.
+    /// Unlisted services with subscribers: somebody waits for them, but nobody publishes them. Checks only the first
+    /// `SCAN_BATCH` unlisted services, so some may be missing.
     pub fn awaited(&self) -> Vec<Arc<Service>> {
         let index = self.index.read();
         let some: Vec<_> =
-            index.unlisted.iter().take(STRETCH).filter_map(|number| index.service(*number)).cloned().collect();
+            index.unlisted.iter().take(SCAN_BATCH).filter_map(|number| index.service(*number)).cloned().collect();
         drop(index);
         some.into_iter().filter(|service| !service.lock().subscribers.is_empty()).collect()
     }
 
-    /// Services with this name in any group and namespace. Looks at `STRETCH` groups at most.
+    /// Services with this name in any group and namespace. Looks at `SCAN_BATCH` groups at most.
     pub fn namesakes(&self, name: &str) -> impl Iterator<Item = Arc<Service>> {
-        self.index.read().directory.named(name, STRETCH).cloned().collect::<Vec<_>>().into_iter()
+        self.index.read().directory.named(name, SCAN_BATCH).cloned().collect::<Vec<_>>().into_iter()
     }
 
     /// The names of published services that match a pattern, in order.
@@ -189,9 +213,11 @@ impl Views {
             .map(|service| WatchedName::Service(service.key.clone()))
     }
 
-    /// How many services of a group lists show, and the names on one page. The first page is 1.
+    /// The number of listed services in the namespace and group of `group`, and one page of `size` of their sorted
+    /// names. Pages count from 1, and 0 is taken as 1.
     pub fn names(&self, group: &ServiceKey, page: usize, size: usize) -> (usize, Vec<CompactString>) {
-        // Not in the last line: the lock would be held while the names are looked up, and the node may ask for it meanwhile.
+        // Not in the last line: the lock would be held while the names are looked up, and the node may ask for it
+        // meanwhile.
         let count = self.index.read().directory.listed(group);
         let first = ServiceKey { name: CompactString::default(), ..group.clone() };
         let within = |key: &ServiceKey| (&key.namespace, &key.group) == (&group.namespace, &group.group);
@@ -200,42 +226,51 @@ impl Views {
         (count, page.map(|service| service.key.name.clone()).collect())
     }
 
-    /// All clients, in the order of their ids. Finds all that exist during the whole search.
+    /// Scans all clients in the order of their ids. Clients that come or go during the scan may be missed.
     pub fn clients(&self) -> impl Iterator<Item = Arc<Client>> {
-        self.walk(|index, last, most| clients_after(&index.clients, last, most))
+        self.walk(|index, last, limit| clients_after(&index.clients, last, limit))
     }
 
-    /// All clients that subscribe to something, in the same way.
+    /// Scans the clients that subscribe to at least one service, in the order of their ids.
     pub fn subscribers(&self) -> impl Iterator<Item = Arc<Client>> {
-        self.walk(|index, last, most| clients_after(&index.subscribers, last, most)).filter(|one| one.is_subscriber())
+        self.walk(|index, last, limit| clients_after(&index.subscribers, last, limit)).filter(|one| one.is_subscriber())
     }
 
-    /// Reads the index in growing pages, and locks it for one at a time. `page` gets the last item, and the most to return.
+    /// Scans the index in growing pages, and locks it for one page at a time so that writers do not wait long. `page`
+    /// gets the last item so far and the maximum number of items to return.
     fn walk<T: Clone>(&self, page: impl Fn(&ViewIndex, Option<&T>, usize) -> Vec<T>) -> impl Iterator<Item = T> {
-        let (mut last, mut most) = (None, 1);
+        let mut last = None;
+        let mut limit = 1;
         let pages = iter::from_fn(move || {
-            most = (most * 8).min(STRETCH);
-            let some = page(&self.index.read(), last.as_ref(), most);
+            limit = (limit * 8).min(SCAN_BATCH);
+            let some = page(&self.index.read(), last.as_ref(), limit);
             last = Some(some.last()?.clone());
             Some(some)
         });
         pages.flatten()
     }
 
-    /// Whether an origin has instances here.
+    /// Whether this node has any instance that was imported from `origin`, even a hidden one.
     pub fn has_imports(&self, origin: &str) -> bool {
         let first = ClientId::imported(origin, &Address::default());
         self.index.read().clients.range(first..).find_map(|(id, _)| id.origin()) == Some(origin)
     }
 
-    /// Whether an origin has exactly this instance at an address of a service, or none.
+    /// Whether the instance imported from `origin` at an address equals `wanted`. For `None`, whether no instance is
+    /// imported there.
     pub(crate) fn is_imported(&self, origin: &str, key: &ServiceKey, at: &Address, wanted: Option<&Instance>) -> bool {
         let Some(service) = self.find(key) else { return wanted.is_none() };
         let view = service.lock();
         view.at(at.parts()).find_map(|(by, found)| (by.client.id.origin() == Some(origin)).then_some(found)) == wanted
     }
 
-    /// What a client does.
+    /// For how many services a client publishes.
+    pub fn count_publications(&self, id: &ClientId) -> usize {
+        let client = self.index.read().clients.get(id).cloned();
+        client.map_or(0, |client| client.lock().publishes.len())
+    }
+
+    /// The attributes, publications and subscriptions of a client, if it exists.
     pub fn client(&self, id: &ClientId) -> Option<ClientDetail> {
         let client = self.index.read().clients.get(id)?.clone();
         let updated = client.lock().updated;
@@ -248,7 +283,8 @@ impl Views {
             let attributes = service.lock().subscribers.get(&client.number)?.attributes().clone();
             Some((service.key.clone(), attributes))
         });
-        let (publishes, subscribes) = (publishes.collect(), subscribes.collect());
+        let publishes = publishes.collect();
+        let subscribes = subscribes.collect();
         Some(ClientDetail { attributes: client.attributes().clone(), updated, publishes, subscribes })
     }
 
@@ -264,9 +300,10 @@ impl Views {
         self.numbered(&numbers)
     }
 
+    /// Looks up services by number, and sorts them by name. Skips those that were removed meanwhile.
     fn numbered(&self, numbers: &NumberSet<ServiceNo>) -> Vec<Arc<Service>> {
         let mut found = Vec::new();
-        for some in numbers.iter().collect::<Vec<_>>().chunks(STRETCH) {
+        for some in numbers.iter().collect::<Vec<_>>().chunks(SCAN_BATCH) {
             let index = self.index.read();
             found.extend(some.iter().filter_map(|number| index.services.get(number.slot())?.clone()));
         }
@@ -274,9 +311,9 @@ impl Views {
         found
     }
 
-    /// The first `STRETCH` namespaces with services, whether or not somebody created them.
+    /// The first `SCAN_BATCH` namespaces that have a listed service, sorted, whether or not somebody created them.
     pub fn namespaces(&self) -> Vec<CompactString> {
-        self.index.read().directory.namespaces().take(STRETCH).cloned().collect()
+        self.index.read().directory.namespaces().take(SCAN_BATCH).cloned().collect()
     }
 
     /// Removes encoded lists that nobody read lately.
@@ -284,7 +321,7 @@ impl Views {
         self.encodings.expire(now);
     }
 
-    /// Panics unless there are `services`, all found by name and number.
+    /// Panics unless the index has exactly `services` services, each found by name and by number.
     pub(super) fn assert_invariants(&self, services: usize) {
         let index = self.index.read();
         assert_eq!(index.directory.len(), services, "no name without a service");

@@ -5,7 +5,7 @@ use roster_model::{
     Attributes, ClusterFilter, CommittedChange, CommittedValue, Instance, Publication, Published, ServiceMetadata,
 };
 
-use super::{directory::Directory, views::STRETCH, *};
+use super::{directory::Directory, views::SCAN_BATCH, *};
 
 fn key(namespace: &str, group: &str, name: &str) -> ServiceKey {
     ServiceKey::new(namespace, group, name).expect("legal")
@@ -74,7 +74,7 @@ fn keys(found: impl Iterator<Item = Arc<Service>>) -> Vec<ServiceKey> {
 fn a_walk_meets_every_service_once_and_in_order() {
     let mut scene = Scene::new();
     let services: Vec<_> =
-        (0..2 * STRETCH + 1).map(|n| key("n", &format!("g{}", n % 3), &format!("s{n:05}"))).collect();
+        (0..2 * SCAN_BATCH + 1).map(|n| key("n", &format!("g{}", n % 3), &format!("s{n:05}"))).collect();
     for service in services.iter().rev() {
         scene.register("a", service, &[instance(1)]);
     }
@@ -93,7 +93,7 @@ fn a_walk_meets_every_service_once_and_in_order() {
 #[test]
 fn a_walk_misses_nothing_that_was_there_all_along() {
     let mut scene = Scene::new();
-    let lasting: Vec<_> = (0..2 * STRETCH).map(|n| key("", "g", &format!("s{n:05}"))).collect();
+    let lasting: Vec<_> = (0..2 * SCAN_BATCH).map(|n| key("", "g", &format!("s{n:05}"))).collect();
     for service in &lasting {
         scene.register("a", service, &[instance(1)]);
     }
@@ -204,7 +204,7 @@ fn subscribers_come_by_address_with_what_they_say_of_themselves() {
 #[test]
 fn all_clients_are_listed_in_order() {
     let mut scene = Scene::new();
-    let ids: Vec<CompactString> = (0..STRETCH + 1).map(|n| format!("c{n:05}").into()).collect();
+    let ids: Vec<CompactString> = (0..SCAN_BATCH + 1).map(|n| format!("c{n:05}").into()).collect();
     for id in &ids {
         scene.connect(id, Attributes::default());
     }

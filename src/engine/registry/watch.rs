@@ -1,7 +1,7 @@
 //! Watchers of services: first they get all that exists, and then only what changes.
 //!
-//! A [`Watcher`] is a place in the history, and no queue. Whoever reads slowly gets the newest state of whatever changed. If the
-//! history does not go back that far, the watcher begins anew.
+//! A [`Watcher`] is a place in the history, and no queue. Whoever reads slowly gets the newest state of whatever
+//! changed. If the history does not go back that far, the watcher begins anew.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -36,7 +36,7 @@ pub struct WatchScope {
     pub name: NamePart,
 }
 
-/// What a watcher is told.
+/// An event that a watcher receives.
 #[derive(Clone, Debug)]
 pub enum WatchEvent {
     /// Forget all services. Those that exist follow.
@@ -61,21 +61,22 @@ pub enum WatchEvent {
 /// What is new for a watcher.
 #[derive(Clone, Debug, Default)]
 pub struct WatchUpdate {
-    /// In their order. There may be more if they are not empty.
+    /// The events, in order. Unless this is empty, more may be waiting.
     pub events: Vec<WatchEvent>,
     /// The state that the watcher has after these events. None if it has parts of a later state already.
     pub state: Option<StateHash>,
 }
 
+/// How far a watcher has got.
 #[derive(Clone, Debug)]
 enum WatchCursor {
-    /// Nothing was told.
+    /// Nothing was reported yet.
     Start,
-    /// All services up to this one were told. Whatever changes meanwhile is told afterwards.
-    Listing { told: Option<Arc<ServiceKey>>, since: u64 },
-    /// All changes up to this one were told.
+    /// The initial listing has reached the service `reported`. The changes after change `since` follow the listing.
+    Listing { reported: Option<Arc<ServiceKey>>, since: u64 },
+    /// All changes up to this number were reported.
     Following(u64),
-    /// The same for the only service. None if it does not exist.
+    /// Like `Following`, for a watcher of a single service. `None` if the service does not exist.
     One(Option<u64>),
 }
 
@@ -83,11 +84,12 @@ enum WatchCursor {
 #[derive(Clone, Debug)]
 pub struct Watcher {
     scope: WatchScope,
-    place: WatchCursor,
-    /// The last change that is part of what the watcher was told.
+    cursor: WatchCursor,
+    /// The latest change contained in any view that the watcher received. Views are current, so this may be ahead of
+    /// the cursor.
     ahead: u64,
-    /// Whether it is also told where sites changed that are not in use.
-    sees_reserves: bool,
+    /// Whether changes at standby sites that are not in use are reported too.
+    sees_standby_sites: bool,
 }
 
 impl NamePart {
@@ -96,7 +98,7 @@ impl NamePart {
         text.strip_suffix('*').map_or_else(|| Self::Is(text.into()), |start| Self::Begins(start.into()))
     }
 
-    /// Whether this is one name.
+    /// Whether this is an exact name and not a prefix.
     pub(crate) fn is_one(&self) -> bool {
         matches!(self, Self::Is(_))
     }
@@ -108,6 +110,7 @@ impl NamePart {
         }
     }
 
+    /// The exact name, or the prefix without its `*`.
     fn text(&self) -> &CompactString {
         let (Self::Is(text) | Self::Begins(text)) = self;
         text
@@ -115,9 +118,9 @@ impl NamePart {
 }
 
 impl WatchScope {
-    /// The services with these names. Each may end with `*`, and then stands for all names that begin like it. No namespace
-    /// means the default one. No service means all of them. No group means the default one for one service, and all groups
-    /// otherwise.
+    /// Parses the scope of a watch. A part that ends with `*` is a prefix. An empty `namespace` is the default one, and
+    /// an empty `service` means all. An empty `group` is the default one for an exact service name, and all groups
+    /// otherwise. Fails if a name is invalid.
     pub fn parse(namespace: &str, group: &str, service: &str) -> Result<Self, ParamError> {
         let name = if service.is_empty() { "*" } else { service };
         let group = if group.is_empty() && name.ends_with('*') { "*" } else { group };
@@ -137,19 +140,19 @@ impl WatchScope {
         Self { namespace, group, name }
     }
 
-    /// Whether a service is in it.
+    /// Whether a service is in the scope.
     pub fn matches(&self, service: &ServiceKey) -> bool {
         self.namespace.matches(&service.namespace)
             && self.group.matches(&service.group)
             && self.name.matches(&service.name)
     }
 
-    /// The only service that can be in it.
+    /// The service that the scope names, if it has no wildcards.
     pub fn one(&self) -> Option<ServiceKey> {
         [&self.namespace, &self.group, &self.name].into_iter().all(NamePart::is_one).then(|| self.first())
     }
 
-    /// No service in it comes before this.
+    /// The lower bound of the scope in the order of names, where a scan starts.
     fn first(&self) -> ServiceKey {
         let group = self.namespace.is_one().then(|| self.group.text().clone());
         let name = (self.namespace.is_one() && self.group.is_one()).then(|| self.name.text().clone());
@@ -160,7 +163,7 @@ impl WatchScope {
         }
     }
 
-    /// Whether services in it may come after this one, in the order of names.
+    /// Whether a scan in the order of names must go on at `service`, because it or later services may be in the scope.
     fn reaches(&self, service: &ServiceKey) -> bool {
         self.namespace.matches(&service.namespace)
             && (!self.namespace.is_one() || self.group.matches(&service.group))
@@ -169,32 +172,33 @@ impl WatchScope {
 }
 
 impl Watcher {
-    /// A watcher that knows nothing.
+    /// A watcher that first receives all existing services in `scope`, and then their changes.
     pub fn new(scope: WatchScope) -> Self {
-        Self { scope, place: WatchCursor::Start, ahead: 0, sees_reserves: false }
+        Self { scope, cursor: WatchCursor::Start, ahead: 0, sees_standby_sites: false }
     }
 
-    /// A watcher of all services and all sites, that knows nothing.
-    pub(crate) fn with_reserves() -> Self {
-        Self { sees_reserves: true, ..Self::new(WatchScope::everything()) }
+    /// A new watcher of all services that also receives the changes at standby sites that are not in use.
+    pub(crate) fn with_standby_sites() -> Self {
+        Self { sees_standby_sites: true, ..Self::new(WatchScope::everything()) }
     }
 
-    /// A watcher that has a state from any node. It begins anew if this node does not remember the state.
+    /// A watcher that continues from `state`, which it may have got from another node. If this node's history does not
+    /// have that state, the watcher starts over with a reset.
     pub fn resume(scope: WatchScope, state: StateHash, views: &Views) -> Self {
-        let place = match scope.one() {
-            Some(key) => views.place_of(&key, state),
+        let cursor = match scope.one() {
+            Some(key) => views.cursor_for(&key, state),
             None => views.history.lock().find(state).map(WatchCursor::Following),
         };
-        Self { scope, place: place.unwrap_or(WatchCursor::Start), ahead: 0, sees_reserves: false }
+        Self { scope, cursor: cursor.unwrap_or(WatchCursor::Start), ahead: 0, sees_standby_sites: false }
     }
 
     /// A watcher that hears only of what changes from now on.
     pub fn from_now(scope: WatchScope, views: &Views) -> Self {
-        let place = match scope.one() {
-            Some(key) => WatchCursor::One(views.listed(&key).map(|(_, view)| view.marked)),
+        let cursor = match scope.one() {
+            Some(key) => WatchCursor::One(views.listed(&key).map(|(_, view)| view.last_change)),
             None => WatchCursor::Following(views.history.lock().last),
         };
-        Self { scope, place, ahead: 0, sees_reserves: false }
+        Self { scope, cursor, ahead: 0, sees_standby_sites: false }
     }
 
     /// The services that it watches.
@@ -202,38 +206,41 @@ impl Watcher {
         &self.scope
     }
 
-    /// What is new, some of it at a time.
+    /// Returns the next batch of events, possibly none, and advances the watcher past them. Never waits. A watcher that
+    /// has fallen behind the history starts over with [`WatchEvent::Reset`].
     pub fn next(&mut self, views: &Views) -> WatchUpdate {
-        match self.place.clone() {
+        match self.cursor.clone() {
             WatchCursor::Start => match self.scope.one() {
                 Some(key) => {
-                    let mut news = self.follow_one(views, &key, None);
-                    news.events.insert(0, WatchEvent::Reset);
-                    news
+                    let mut update = self.follow_one(views, &key, None);
+                    update.events.insert(0, WatchEvent::Reset);
+                    update
                 }
                 None => {
-                    self.place = WatchCursor::Listing { told: None, since: views.history.lock().last };
+                    self.cursor = WatchCursor::Listing { reported: None, since: views.history.lock().last };
                     WatchUpdate { events: vec![WatchEvent::Reset], state: None }
                 }
             },
-            WatchCursor::Listing { told, since } => self.list(views, told.as_deref(), since),
+            WatchCursor::Listing { reported, since } => self.list(views, reported.as_deref(), since),
             WatchCursor::Following(since) => self.follow(views, since),
             WatchCursor::One(since) => self.follow_one(views, &self.scope.first(), since),
         }
     }
 
-    /// Tells the next services that exist.
-    fn list(&mut self, views: &Views, told: Option<&ServiceKey>, since: u64) -> WatchUpdate {
-        let (mut events, mut instances) = (Vec::new(), 0);
+    /// Continues the initial listing with one batch of services after `reported`. At the end it goes on with the
+    /// changes after change `since`.
+    fn list(&mut self, views: &Views, reported: Option<&ServiceKey>, since: u64) -> WatchUpdate {
+        let mut events = Vec::new();
+        let mut instances = 0;
         let first = self.scope.first();
         // A service may have the name that the others begin with.
-        let shortest = if told.is_none() { views.find(&first) } else { None };
-        let behind = views.services_behind(told.cloned().unwrap_or(first), |key| self.scope.reaches(key));
+        let shortest = if reported.is_none() { views.find(&first) } else { None };
+        let behind = views.services_behind(reported.cloned().unwrap_or(first), |key| self.scope.reaches(key));
         for service in shortest.into_iter().chain(behind) {
             let view = service.view();
-            self.place = WatchCursor::Listing { told: Some(service.key.clone()), since };
+            self.cursor = WatchCursor::Listing { reported: Some(service.key.clone()), since };
             if view.listed && self.scope.matches(&service.key) {
-                self.ahead = self.ahead.max(view.marked);
+                self.ahead = self.ahead.max(view.last_change);
                 instances += view.instances;
                 events.push(WatchEvent::Service(service, view));
             }
@@ -241,57 +248,63 @@ impl Watcher {
                 return WatchUpdate { events, state: None };
             }
         }
-        let mut news = self.follow(views, since);
+        let mut update = self.follow(views, since);
         // The watcher must hear that the list is complete, also if it is empty.
-        events.append(&mut news.events);
-        WatchUpdate { events, state: news.state }
+        events.append(&mut update.events);
+        WatchUpdate { events, state: update.state }
     }
 
+    /// Reads one batch of the history after change `since`, and returns at most one event for each service. Starts over
+    /// with a reset if the history no longer goes back that far.
     fn follow(&mut self, views: &Views, since: u64) -> WatchUpdate {
         let later = views.history.lock().after(since, |key| self.scope.matches(key));
         let Some(HistorySlice { changed, read, hash }) = later else {
-            self.place = WatchCursor::Start;
+            self.cursor = WatchCursor::Start;
             return self.next(views);
         };
         let mut by_service: BTreeMap<Arc<ServiceKey>, Vec<ServiceDelta>> = BTreeMap::new();
         for (service, changed) in changed {
             by_service.entry(service).or_default().push(match changed {
-                ServiceDelta::Reserve(address) if self.sees_reserves => ServiceDelta::Instance(address),
+                ServiceDelta::Standby(address) if self.sees_standby_sites => ServiceDelta::Instance(address),
                 changed => changed,
             });
         }
         let events = by_service.into_iter().filter_map(|(key, changed)| {
             let Some(service) = views.find(&key) else { return Some(WatchEvent::Gone(key)) };
             let view = service.view();
-            self.ahead = self.ahead.max(view.marked);
+            self.ahead = self.ahead.max(view.last_change);
             event(service, view, changed)
         });
         let events = events.collect();
-        self.place = WatchCursor::Following(read);
+        self.cursor = WatchCursor::Following(read);
         WatchUpdate { events, state: hash.filter(|_| self.ahead <= read) }
     }
 
+    /// Returns what changed in a single watched service after change `since`, or the whole service for `None`, and
+    /// advances the cursor. A service that is no longer listed is reported as gone once. Starts over with a reset if
+    /// the history no longer goes back that far.
     fn follow_one(&mut self, views: &Views, key: &ServiceKey, since: Option<u64>) -> WatchUpdate {
         let Some((service, view)) = views.listed(key) else {
-            self.place = WatchCursor::One(None);
+            self.cursor = WatchCursor::One(None);
             let gone = since.map(|_| WatchEvent::Gone(Arc::new(key.clone())));
             return WatchUpdate { events: gone.into_iter().collect(), state: Some(StateHash::default()) };
         };
-        let (marked, state) = (view.marked, Some(view.hash));
+        let last_change = view.last_change;
+        let state = Some(view.hash);
         let changed = match since {
             None => Some(vec![ServiceDelta::Everything]),
-            Some(since) => views.history.lock().of_service(since, marked),
+            Some(since) => views.history.lock().of_service(since, last_change),
         };
         let Some(changed) = changed else {
-            self.place = WatchCursor::Start;
+            self.cursor = WatchCursor::Start;
             return self.next(views);
         };
-        self.place = WatchCursor::One(Some(marked));
+        self.cursor = WatchCursor::One(Some(last_change));
         WatchUpdate { events: event(service, view, changed).into_iter().collect(), state }
     }
 }
 
-/// What a watcher is told of a service after these changes, if it sees any of them.
+/// Merges changes of a service into one event. `None` if watchers can see none of them.
 fn event(service: Arc<Service>, view: ServiceView, changed: Vec<ServiceDelta>) -> Option<WatchEvent> {
     if !view.listed {
         return Some(WatchEvent::Gone(service.key.clone()));
@@ -308,20 +321,21 @@ fn event(service: Arc<Service>, view: ServiceView, changed: Vec<ServiceDelta>) -
 }
 
 impl Views {
-    /// A service that lists show.
+    /// A service with its current view. `None` if it is unknown or unlisted.
     fn listed(&self, key: &ServiceKey) -> Option<(Arc<Service>, ServiceView)> {
         self.find(key).map(Service::with_view).filter(|(_, view)| view.listed)
     }
 
-    /// The place of a watcher of one service that has this state. None if this node does not remember the state.
-    fn place_of(&self, key: &ServiceKey, state: StateHash) -> Option<WatchCursor> {
+    /// The cursor from which a watcher of one service resumes, given the state hash that it has. `None` if this node
+    /// does not remember that state.
+    fn cursor_for(&self, key: &ServiceKey, state: StateHash) -> Option<WatchCursor> {
         if state == StateHash::default() {
             return Some(WatchCursor::One(None));
         }
         // The watcher is told that the service is gone.
         let Some((_, view)) = self.listed(key) else { return Some(WatchCursor::One(Some(0))) };
-        let current = (view.hash == state).then_some(view.marked);
-        let marked = current.or_else(|| self.history.lock().find_of_service(state, view.marked));
-        marked.map(|marked| WatchCursor::One(Some(marked)))
+        let current = (view.hash == state).then_some(view.last_change);
+        let last_change = current.or_else(|| self.history.lock().find_of_service(state, view.last_change));
+        last_change.map(|last_change| WatchCursor::One(Some(last_change)))
     }
 }

@@ -9,6 +9,7 @@ use roster_model::{
 use crate::state_machine::apply::Edit;
 
 impl Edit<'_> {
+    /// Applies a change of users, roles, permissions or token keys. An error becomes a refusal.
     pub(super) fn access(&mut self, operation: AccessOperation) -> Outcome {
         match self.try_access(operation) {
             Ok(()) => Outcome::Done,
@@ -16,6 +17,7 @@ impl Edit<'_> {
         }
     }
 
+    /// Checks and applies a change of users, roles, permissions or token keys.
     fn try_access(&mut self, operation: AccessOperation) -> Result<(), AccessError> {
         match operation {
             AccessOperation::CreateUser(user) => self.create_user(user)?,
@@ -63,6 +65,7 @@ impl Edit<'_> {
         Ok(())
     }
 
+    /// Adds a user. Fails if the name is taken or there are too many users.
     fn create_user(&mut self, user: User) -> Result<(), AccessError> {
         if self.state.get(&CommittedKey::User(user.name.clone())).is_some() {
             return Err(AccessError::UserExists(user.name));
@@ -72,6 +75,7 @@ impl Edit<'_> {
         Ok(())
     }
 
+    /// Removes a user with its roles, and revokes its tokens. Fails for the last admin, but not for an unknown user.
     fn delete_user(&mut self, name: CompactString) -> Result<(), AccessError> {
         self.require_remaining_admin(|admin| admin != name)?;
         let members = self.members().filter(|member| member.user == name);
@@ -84,6 +88,8 @@ impl Edit<'_> {
         Ok(())
     }
 
+    /// Invalidates the tokens that Nacos issued for a user. Unlike Roster's own they are not tied to the password, so
+    /// they would survive its change.
     fn revoke_nacos_tokens(&mut self, user: &str) {
         if let Some(CommittedValue::TokenKeys(mut keys)) = self.state.get(&CommittedKey::TokenKeys)
             && keys.changed_users.insert(user.into())
@@ -92,6 +98,7 @@ impl Edit<'_> {
         }
     }
 
+    /// Takes a role from one user, or from all users for `None`. Fails if no admin would be left.
     fn remove_role(&mut self, role: &str, user: Option<&str>) -> Result<(), AccessError> {
         let is_meant = |member: &str| user.is_none_or(|user| user == member);
         if role == ADMIN_ROLE {
@@ -104,6 +111,7 @@ impl Edit<'_> {
         Ok(())
     }
 
+    /// Adds a permission to a role. Fails if no user has the role, or there are too many permissions.
     fn add_permission(&mut self, permission: Permission) -> Result<(), AccessError> {
         if self.users_with(&permission.role).next().is_none() {
             return Err(AccessError::NoRole(permission.role));
@@ -113,11 +121,16 @@ impl Edit<'_> {
         Ok(())
     }
 
+    /// Rotates the key that signs tokens. Earlier keys stay valid until `until` at the latest. Those that have expired
+    /// at `now` are dropped, and so are the oldest beyond [`limits::TOKEN_KEYS`].
     fn change_key(&mut self, key: Box<[u8]>, now: Millis, until: Millis) {
         let TokenKeys { mut previous, mut changed_users, .. } = TokenKeys::default();
         if let Some(CommittedValue::TokenKeys(keys)) = self.state.get(&CommittedKey::TokenKeys) {
-            (previous, changed_users) = (keys.previous, keys.changed_users);
-            previous.iter_mut().for_each(|(_, end)| *end = until.min(*end));
+            previous = keys.previous;
+            changed_users = keys.changed_users;
+            for (_, end) in &mut previous {
+                *end = until.min(*end);
+            }
             previous.push((keys.current, until));
         }
         previous.retain(|(old, until)| *until > now && *old != key);
@@ -138,13 +151,15 @@ impl Edit<'_> {
         self.members().filter(move |member| member.role == role).map(|member| &member.user)
     }
 
-    /// Fails if no admin stays. Does nothing if there is none now.
+    /// Fails unless `stays` is true for at least one admin, so that nobody removes the last one. Passes if there is no
+    /// admin now.
     fn require_remaining_admin(&self, stays: impl Fn(&str) -> bool) -> Result<(), AccessError> {
         let mut admins = self.users_with(ADMIN_ROLE).peekable();
         let Some(first) = admins.peek().copied().cloned() else { return Ok(()) };
         if admins.any(|admin| stays(admin)) { Ok(()) } else { Err(AccessError::LastAdmin(first)) }
     }
 
+    /// The stored user with this name, or the error that there is none.
     fn require_user(&self, name: &CompactString) -> Result<User, AccessError> {
         match self.state.get(&CommittedKey::User(name.clone())) {
             Some(CommittedValue::User(user)) => Ok(user),
@@ -152,7 +167,8 @@ impl Edit<'_> {
         }
     }
 
-    /// Fails if there are too many entries of the kind that begins with `first`.
+    /// Fails if the users, role assignments or permissions have reached [`limits::ACCESS_ENTRIES`]. `first` is the
+    /// smallest key of the kind to count.
     fn require_room(&self, first: CommittedKey) -> Result<(), AccessError> {
         let count = self.state.keys_like(first).count();
         if count < limits::ACCESS_ENTRIES { Ok(()) } else { Err(AccessError::TooMany(count)) }

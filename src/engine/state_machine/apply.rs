@@ -15,7 +15,7 @@ use crate::{
 /// What a proposal did.
 #[derive(Clone, Debug)]
 pub struct ApplyResult {
-    /// What came of it.
+    /// The answer for the proposer.
     pub outcome: Outcome,
     /// For the registry.
     pub changes: Vec<CommittedChange>,
@@ -24,7 +24,9 @@ pub struct ApplyResult {
 }
 
 impl State {
-    /// Applies a proposal, unless that was done before. If it is refused, only the outcome is remembered.
+    /// Applies a proposal at most once, and returns its outcome with the changes for the registry and the disk. A
+    /// repeated `id` changes nothing and gets the first outcome, or `Outcome::Late` if that may have been forgotten. Of
+    /// a refused proposal only the outcome is stored.
     pub fn apply(&mut self, id: &ProposalId, proposal: Proposal) -> ApplyResult {
         let known = self.known(id);
         let mut edit = Edit { state: self, changes: Vec::new(), pairs: Vec::new() };
@@ -45,6 +47,7 @@ pub(super) struct Edit<'a> {
 }
 
 impl Edit<'_> {
+    /// Applies a proposal of any kind, and returns its outcome. Does not check whether it is a retry.
     pub(super) fn decide(&mut self, proposal: Proposal) -> Outcome {
         match proposal {
             Proposal::Instance(operation) => return self.instance(operation),
@@ -60,17 +63,23 @@ impl Edit<'_> {
                 return outcome;
             }
             Proposal::Switch(switch) => self.put(CommittedValue::Switch(switch)),
-            Proposal::Forget(things) => things.into_iter().for_each(|thing| self.forget(thing)),
+            Proposal::Forget(values) => {
+                for expired in values {
+                    self.forget(expired);
+                }
+            }
             Proposal::RaiseVersion(to) if to > self.state.version() => self.put(CommittedValue::ClusterVersion(to)),
             Proposal::RaiseVersion(_) => {}
         }
         Outcome::Done
     }
 
+    /// Registers or deregisters a persistent instance, or sets its health. A registration ends its drain, and a
+    /// deregistration its override.
     fn instance(&mut self, operation: PersistentOperation) -> Outcome {
         match operation {
             PersistentOperation::Register { service, instance } => {
-                // It starts again.
+                // An instance that registers again has restarted, so its drain ends.
                 self.remove(CommittedKey::Drained(service.clone(), address(&instance)));
                 self.put(CommittedValue::Instance { service, instance });
                 Outcome::Done
@@ -95,6 +104,8 @@ impl Edit<'_> {
         }
     }
 
+    /// Applies a change of what operators set on a service, its clusters or its instances. Enabling an instance also
+    /// ends its drain. Refuses only to create an existing service, or to remove one with persistent instances.
     fn metadata(&mut self, operation: MetadataOperation) -> Outcome {
         match operation {
             MetadataOperation::Create { service, ephemeral, metadata } => {
@@ -140,7 +151,8 @@ impl Edit<'_> {
         Outcome::Done
     }
 
-    /// Kind and settings of a service. Without settings the kind is that of its persistent instances.
+    /// Whether a service is ephemeral, and its metadata. If nothing is stored, it is ephemeral unless it has persistent
+    /// instances.
     fn settings(&self, service: &ServiceKey) -> (bool, ServiceMetadata) {
         match self.state.get(&CommittedKey::Service(service.clone())) {
             Some(CommittedValue::Service { ephemeral, metadata, .. }) => (ephemeral, metadata),
@@ -148,6 +160,7 @@ impl Edit<'_> {
         }
     }
 
+    /// The stored settings of a cluster of a service, or the defaults.
     fn cluster(&self, service: &ServiceKey, cluster: &CompactString) -> ClusterMetadata {
         match self.state.get(&CommittedKey::Cluster(service.clone(), cluster.clone())) {
             Some(CommittedValue::Cluster { metadata, .. }) => metadata,
@@ -155,6 +168,7 @@ impl Edit<'_> {
         }
     }
 
+    /// Removes a service with its cluster settings, overrides and drains. Refuses while it has persistent instances.
     fn remove_service(&mut self, service: ServiceKey) -> Outcome {
         if self.state.instances.has_service(&service) {
             return Outcome::Refused(RegistryError::NotEmpty(service));
@@ -175,6 +189,7 @@ impl Edit<'_> {
         Outcome::Done
     }
 
+    /// Applies an amendment to the override of an instance, and removes the override if nothing is left of it.
     fn amend(&mut self, service: &ServiceKey, address: Address, amendment: &Amendment) {
         let key = CommittedKey::Override(service.clone(), address.clone());
         let before = match self.state.get(&key) {
@@ -189,6 +204,7 @@ impl Edit<'_> {
         }
     }
 
+    /// Creates, updates or deletes a namespace. Only a creation can be refused: for a taken id, or at the limit.
     fn namespace(&mut self, operation: NamespaceOperation) -> Outcome {
         match operation {
             NamespaceOperation::Create(namespace) => {
@@ -213,13 +229,14 @@ impl Edit<'_> {
         Outcome::Done
     }
 
-    /// Removes settings, unless they were changed since they were proposed.
-    fn forget(&mut self, thing: ExpiredValue) {
-        if self.state.fingerprint(&thing.key) == Some(thing.was) {
-            self.remove(thing.key);
+    /// Removes an expired setting, unless it was changed after its removal was proposed.
+    fn forget(&mut self, expired: ExpiredValue) {
+        if self.state.fingerprint(&expired.key) == Some(expired.was) {
+            self.remove(expired.key);
         }
     }
 
+    /// Stores a value. If it differs from the old one, records the change for the registry and the disk.
     pub(super) fn put(&mut self, value: CommittedValue) {
         if let Some((key, Some(bytes))) = self.state.insert(&value) {
             self.changes.push(CommittedChange::Put(value.sharing(&bytes)));
@@ -227,6 +244,7 @@ impl Edit<'_> {
         }
     }
 
+    /// Removes a value. If it existed, records the change for the registry and the disk.
     pub(super) fn remove(&mut self, key: CommittedKey) {
         if let Some(pair) = self.state.remove(&key) {
             self.changes.push(CommittedChange::Gone(key));

@@ -9,8 +9,8 @@ use roster_model::{
 
 use crate::state_machine::apply::Edit;
 
-/// About the memory of a former version beside its encoding. It decides which ones are removed, so it must be the same in all
-/// builds.
+/// About the memory of a former version beside its encoding. It decides which ones are removed, so it must be the same
+/// in all builds.
 const FORMER_OVERHEAD: usize = 768;
 
 /// All former versions of configs. It follows from the pairs of the state.
@@ -29,20 +29,25 @@ struct FormerEntry {
 }
 
 impl FormerConfigs {
-    /// Adds a version whose encoding has this length.
+    /// Adds a former version to the index by age and to the byte count. `length` is the size of its encoding. Evicts
+    /// nothing.
     pub(super) fn insert(&mut self, FormerConfig { end, config }: &FormerConfig, length: usize) {
         self.remove(end.revision);
-        let (key, is_gray, bytes) = (config.key.clone(), config.audience != Audience::All, length + FORMER_OVERHEAD);
+        let key = config.key.clone();
+        let is_gray = config.audience != Audience::All;
+        let bytes = length + FORMER_OVERHEAD;
         self.bytes += bytes;
         self.by_age.insert(end.revision, FormerEntry { key, is_gray, bytes });
     }
 
+    /// Removes the former version that ended at revision `until` from the index and the byte count.
     pub(super) fn remove(&mut self, until: u64) {
         self.bytes -= self.by_age.remove(&until).map_or(0, |entry| entry.bytes);
     }
 }
 
 impl Edit<'_> {
+    /// Publishes or removes a config. An error becomes a refusal.
     pub(super) fn config(&mut self, operation: ConfigOperation) -> Outcome {
         let changed = match operation {
             ConfigOperation::Publish { config, expected } => self.publish(config, &expected),
@@ -51,6 +56,9 @@ impl Edit<'_> {
         changed.map_or_else(|refusal| Outcome::Refused(refusal.into()), |()| Outcome::Done)
     }
 
+    /// Stores a config or gray release with a new revision, and keeps the replaced version in the history. The same
+    /// content and attributes again change nothing. Fails if the precondition does not hold, or the config would have
+    /// too many gray releases.
     fn publish(&mut self, mut config: Box<Config>, expected: &Precondition) -> Result<(), ConfigError> {
         let gray = config.audience.gray_name();
         let known = self.expected_config(&config.key, &gray, expected)?;
@@ -66,8 +74,10 @@ impl Edit<'_> {
             Some(known) if known.has_same_content(&config) => return Ok(()),
             Some(known) => self.add_former_version(known, config.changed.clone(), false),
             None if !gray.is_empty() && self.gray_names(&config.key).len() >= limits::GRAY_RELEASES => {
-                let most = limits::GRAY_RELEASES;
-                return Err(ConfigError::Invalid(format!("a config has {most} gray releases at most; stop one first")));
+                let limit = limits::GRAY_RELEASES;
+                return Err(ConfigError::Invalid(format!(
+                    "a config has {limit} gray releases at most; stop one first"
+                )));
             }
             None => {}
         }
@@ -75,6 +85,8 @@ impl Edit<'_> {
         Ok(())
     }
 
+    /// Removes the gray release `gray` or, if that name is empty, the config with all its gray releases. The removed
+    /// versions stay in the history. Fails only if the precondition does not hold, so the config need not exist.
     fn remove_config(
         &mut self,
         key: &ConfigKey,
@@ -95,7 +107,7 @@ impl Edit<'_> {
         Ok(())
     }
 
-    /// Adds a version that ended in another registry.
+    /// Adds a former version from another registry to the history of its config, unless it is already there.
     pub(super) fn archive(&mut self, FormerConfig { end, mut config }: FormerConfig) {
         let is_it = |until| match self.state.get(&CommittedKey::FormerConfig(config.key.clone(), until)) {
             Some(CommittedValue::FormerConfig(known)) => (&known.end.by, &known.config.md5) == (&end.by, &config.md5),
@@ -108,11 +120,12 @@ impl Edit<'_> {
         }
     }
 
-    /// The revision of what this proposal changes.
+    /// The revision for the config change of the current proposal. Does not advance the counter.
     fn next_revision(&self) -> u64 {
         self.state.turn + 1
     }
 
+    /// The stored gray release `gray` of a config, or the config itself if that name is empty.
     fn known_config(&self, key: &ConfigKey, gray: &str) -> Option<Config> {
         match self.state.get(&CommittedKey::Config(key.clone(), gray.into())) {
             Some(CommittedValue::Config(config)) => Some(*config),
@@ -120,7 +133,7 @@ impl Edit<'_> {
         }
     }
 
-    /// The same, if the precondition holds.
+    /// The stored config or gray release, if any. Fails if its MD5 does not meet the precondition (compare-and-set).
     fn expected_config(
         &self,
         key: &ConfigKey,
@@ -142,9 +155,11 @@ impl Edit<'_> {
         names.filter(|name| !name.is_empty()).collect()
     }
 
-    /// Keeps a version that this proposal ends, and removes the oldest ones if there are too many.
+    /// Adds a replaced or removed version to the history. Then drops the oldest versions beyond the limit for one
+    /// config, and those of any config beyond the total size limit.
     fn add_former_version(&mut self, config: Config, by: ChangedBy, is_removal: bool) {
-        let (key, end) = (config.key.clone(), VersionEnd { revision: self.next_revision(), by, is_removal });
+        let key = config.key.clone();
+        let end = VersionEnd { revision: self.next_revision(), by, is_removal };
         let is_gray = config.audience != Audience::All;
         self.put(CommittedValue::FormerConfig(Box::new(FormerConfig { end, config })));
         // Gray releases are counted apart, so that trying them never removes the version to go back to.

@@ -1,8 +1,9 @@
 //! Deduplicates proposals, so that a retry is not applied twice.
 //!
-//! An origin is one life of one node. It numbers its proposals, and says with each one which is the oldest that somebody still
-//! waits for. Outcomes of older ones are forgotten. If such an old one comes after all, it is refused as late, because nobody
-//! knows whether it was applied. Numbers of different origins are never compared, and no clock is read: clocks may be wrong.
+//! An origin is one incarnation of one node. It numbers its proposals, and sends with each the oldest number that a
+//! caller still waits for. Outcomes of older proposals are forgotten. If such a proposal arrives after all, it is
+//! refused as late, because nobody knows whether it was applied. Numbers of different origins are never compared, and
+//! no clock is read: clocks may be wrong.
 
 use std::iter;
 
@@ -11,11 +12,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::state_machine::{State, apply::Edit};
 
-/// How many numbers an origin may be ahead of a proposal that somebody still waits for. If it is further ahead, that proposal
-/// is late. Callers wait for seconds, and no node proposes so much in that time.
+/// How many numbers an origin may be ahead of a proposal that somebody still waits for. If it is further ahead, that
+/// proposal is late. Callers wait for seconds, and no node proposes so much in that time.
 pub(super) const WINDOW: u64 = 32_768;
-/// How many origins are remembered. If there are more, the one that was idle for the longest is forgotten. Nodes start much less
-/// often than a proposal is repeated.
+/// How many origins are remembered. If there are more, the one that was idle for the longest is forgotten. Nodes start
+/// much less often than a proposal is repeated.
 pub(super) const ORIGINS: usize = 32;
 /// How many outcomes each proposal may remove, so that no proposal takes long.
 const FORGOTTEN_AT_ONCE: usize = 4;
@@ -39,19 +40,20 @@ impl State {
         (id.number < self.oldest(id.origin)).then_some(Outcome::Late)
     }
 
-    /// The numbers that are remembered of an origin, in their order.
+    /// The remembered proposals of one proposing incarnation (`origin`), by ascending number.
     fn numbers(&self, origin: u128) -> impl DoubleEndedIterator<Item = (u64, &AppliedProposal)> {
         self.applied.range((origin, 0)..=(origin, u64::MAX)).map(|((_, number), done)| (*number, &done.0))
     }
 
-    /// The oldest number of an origin that is not late. It follows from the newest number alone, which is never forgotten
-    /// before the others. So it is the same after a restart.
+    /// The smallest proposal number of an origin that is not refused as late. It depends only on the origin's newest
+    /// proposal, which is forgotten last, so it is the same after a restart.
     fn oldest(&self, origin: u128) -> u64 {
         let newest = self.numbers(origin).next_back();
         newest.map_or(0, |(newest, done)| done.oldest.max(newest.saturating_sub(WINDOW)))
     }
 
-    /// Each origin, with the turn of its newest proposal.
+    /// Each remembered proposer as `(turn of its newest proposal, origin)`, so the minimum is the one that has been
+    /// idle longest.
     fn origins(&self) -> impl Iterator<Item = (u64, u128)> {
         let mut next = Some(0);
         iter::from_fn(move || {
@@ -64,7 +66,8 @@ impl State {
 }
 
 impl Edit<'_> {
-    /// Remembers the outcome of a proposal, and forgets some that nobody repeats any more.
+    /// Stores the outcome of a proposal for deduplication, and advances the turn. Also forgets a few outcomes that its
+    /// proposer no longer waits for and, beyond [`ORIGINS`] proposers, all outcomes of the idlest one.
     pub(super) fn remember(&mut self, id: &ProposalId, outcome: Outcome) {
         let is_new_origin = self.state.numbers(id.origin).next().is_none();
         self.state.turn += 1;
@@ -79,6 +82,7 @@ impl Edit<'_> {
         }
     }
 
+    /// Removes the remembered outcomes of these proposals of an origin, also from the disk.
     fn forget_done(&mut self, origin: u128, numbers: Vec<u64>) {
         for number in numbers {
             self.pairs.extend(self.state.set_applied((origin, number), None));

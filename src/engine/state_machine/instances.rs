@@ -1,4 +1,5 @@
-//! The persistent instances of the state. There may be very many, so they share the name of their service and are not encoded.
+//! The persistent instances of the state. There may be very many, so they share the name of their service and are not
+//! encoded.
 
 use std::cmp::Ordering;
 
@@ -11,6 +12,7 @@ use triomphe::Arc;
 struct StoredInstance(Arc<(Instance, u64)>);
 
 impl StoredInstance {
+    /// A placeholder with only IP and port, to look up the stored instance.
     fn at(ip: &str, port: u16) -> Self {
         Self(Arc::new((Instance { ip: ip.into(), port, ..Instance::default() }, 0)))
     }
@@ -22,7 +24,8 @@ impl StoredInstance {
 
 impl Ord for StoredInstance {
     fn cmp(&self, other: &Self) -> Ordering {
-        let ((own, _), (other, _)) = (&*self.0, &*other.0);
+        let (own, _) = &*self.0;
+        let (other, _) = &*other.0;
         (&own.ip, own.port).cmp(&(&other.ip, other.port))
     }
 }
@@ -61,7 +64,7 @@ impl PersistentInstances {
         self.services.iter().flat_map(|(service, all)| all.iter().map(|one| one.value(service)))
     }
 
-    /// Returns the hash of the instance that this one replaces.
+    /// Adds or replaces an instance. Returns the hash of the replaced instance, if any.
     pub(super) fn insert(&mut self, service: &ServiceKey, instance: Instance, hash: u64) -> Option<u64> {
         let all = self.services.entry(service.clone()).or_default();
         let replaced = all.insert(StoredInstance(Arc::new((instance, hash))));
@@ -69,7 +72,7 @@ impl PersistentInstances {
         replaced.map(|one| one.0.1)
     }
 
-    /// Returns the hash of the removed instance.
+    /// Removes an instance, and its service if that is now empty. Returns the hash of the instance, if it existed.
     pub(super) fn remove(&mut self, service: &ServiceKey, ip: &str, port: u16) -> Option<u64> {
         let all = self.services.get_mut(service)?;
         let removed = all.remove(&StoredInstance::at(ip, port))?;

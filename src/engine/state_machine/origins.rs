@@ -5,7 +5,7 @@ use roster_model::{CommittedKey, CommittedValue, Origin, OriginOperation, Outcom
 use super::{State, apply::Edit};
 
 impl State {
-    /// An origin that has not ended.
+    /// The source of imports with this name. `None` if it is unknown or has ended.
     fn origin(&self, name: &str) -> Option<Box<Origin>> {
         match self.get(&CommittedKey::Origin(name.into()))? {
             CommittedValue::Origin(origin) if origin.settings.is_some() => Some(origin),
@@ -13,13 +13,13 @@ impl State {
         }
     }
 
-    /// The digest that a value had when it was last equal on both sides of a migration.
+    /// The digest that a value had when it was last equal in Nacos and in Roster. `None` if no migration tracks it.
     pub fn copied(&self, key: &CommittedKey) -> Option<u64> {
         let found = self.get(&CommittedKey::Copied(Box::new(key.clone())))?;
         if let CommittedValue::Copied(_, digest) = found { Some(digest) } else { None }
     }
 
-    /// The keys of all values with such a digest, from `first` on.
+    /// The keys of all values that a migration has copied, in order, from `first` on.
     pub fn copied_keys(&self, first: Option<CommittedKey>) -> impl Iterator<Item = &CommittedKey> {
         let first = first.unwrap_or_else(|| CommittedKey::Service(ServiceKey::default()));
         let all = self.keys_like(CommittedKey::Copied(Box::new(first)));
@@ -28,6 +28,7 @@ impl State {
 }
 
 impl Edit<'_> {
+    /// Applies an operation on an origin. Copies that arrive after the migration has ended are ignored.
     pub(super) fn origin(&mut self, operation: OriginOperation) -> Outcome {
         match operation {
             OriginOperation::Start(origin) if self.state.origin(&origin.name).is_some() => {
@@ -39,7 +40,9 @@ impl Edit<'_> {
             OriginOperation::Finish => {
                 self.change_origin(Origin::NACOS, |origin| origin.settings = None);
                 let all: Vec<_> = self.state.copied_keys(None).cloned().collect();
-                all.into_iter().for_each(|key| self.remove(CommittedKey::Copied(Box::new(key))));
+                for key in all {
+                    self.remove(CommittedKey::Copied(Box::new(key)));
+                }
             }
             OriginOperation::MarkStale(name, since) => self.change_origin(&name, |origin| origin.stale_since = since),
             OriginOperation::SwitchConfigs(to) => {
@@ -52,6 +55,7 @@ impl Edit<'_> {
         Outcome::Done
     }
 
+    /// Modifies and stores an origin. Does nothing if it is unknown or has ended.
     fn change_origin(&mut self, name: &str, change: impl FnOnce(&mut Origin)) {
         if let Some(mut origin) = self.state.origin(name) {
             change(&mut origin);
@@ -59,6 +63,9 @@ impl Edit<'_> {
         }
     }
 
+    /// Applies a change that a migration copies from Nacos, and stores the digest that both sides now share. If the
+    /// value has changed here since the copy was planned, does nothing and still returns `Done`. A refused change
+    /// stores no digest.
     fn copy(&mut self, ValueCopy { key, expected, change, digest }: ValueCopy) -> Outcome {
         if change.is_some() && self.state.fingerprint(&key) != expected {
             return Outcome::Done;

@@ -12,7 +12,7 @@ pub struct StandaloneMachine {
 }
 
 impl StandaloneMachine {
-    /// What comes of a proposal, and what changes.
+    /// Applies a proposal at once. Returns its outcome and the changes for the registry.
     pub fn propose(&mut self, proposal: Proposal) -> (Outcome, Vec<CommittedChange>) {
         self.proposed += 1;
         let id = ProposalId { origin: 1, number: self.proposed, oldest: self.proposed };
@@ -20,7 +20,7 @@ impl StandaloneMachine {
         (applied.outcome, applied.changes)
     }
 
-    /// What changes when these are forgotten.
+    /// Removes the values with these keys as expired. Returns the changes for the registry.
     pub fn forget(&mut self, keys: Vec<CommittedKey>) -> Vec<CommittedChange> {
         let was = |key: CommittedKey| self.state.fingerprint(&key).map(|was| ExpiredValue { key, was });
         let things = keys.into_iter().filter_map(was).collect();

@@ -44,7 +44,7 @@ impl State {
         self.hash
     }
 
-    /// How many pairs there are.
+    /// The number of stored pairs: committed values plus remembered outcomes of proposals.
     pub fn len(&self) -> usize {
         self.count() + self.applied.len()
     }
@@ -62,7 +62,7 @@ impl State {
         }
     }
 
-    /// The cluster version.
+    /// The committed cluster version, or the first one if it was never raised.
     pub fn version(&self) -> ClusterVersion {
         match self.get(&CommittedKey::ClusterVersion) {
             Some(CommittedValue::ClusterVersion(version)) => version,
@@ -70,12 +70,13 @@ impl State {
         }
     }
 
-    /// The fingerprint of the value with this key.
+    /// The hash of the encoded value with this key, to detect later whether it has changed. `None` if there is no
+    /// value.
     pub fn fingerprint(&self, key: &CommittedKey) -> Option<u64> {
         self.get(key).map(|value| xxh3_64(&encode(&value)))
     }
 
-    /// How many things are committed.
+    /// How many committed values there are, including persistent instances.
     pub fn count(&self) -> usize {
         self.values.len() + self.instances.count
     }
@@ -88,7 +89,8 @@ impl State {
     /// All values, by key.
     pub fn all_values(&self) -> impl Iterator<Item = CommittedValue> {
         let first = CommittedKey::Instance(ServiceKey::default(), "".into(), 0);
-        let (before, after) = (self.values.range(..first.clone()), self.values.range(first..));
+        let before = self.values.range(..first.clone());
+        let after = self.values.range(first..);
         let value = |(_, value)| decoded(value);
         before.map(value).chain(self.instances.values()).chain(after.map(value))
     }
@@ -100,14 +102,14 @@ impl State {
         all.filter_map(|(key, _)| if let CommittedKey::FormerConfig(_, until) = **key { Some(until) } else { None })
     }
 
-    /// All pairs.
+    /// The whole state as encoded keys and values, as a snapshot stores it.
     pub fn pairs(&self) -> impl Iterator<Item = (Bytes, Bytes)> + '_ {
         let values = self.values.iter().map(|(key, value)| (value_key(key), value.clone()));
         let instances = self.instances.values().map(|value| (value_key(&value.key()), encode(&value)));
         values.chain(instances).chain(self.applied.iter().map(|(id, done)| (applied_key(*id), encode(&done.0))))
     }
 
-    /// Takes a pair from a disk or a snapshot. No value: the pair was removed.
+    /// Loads one encoded pair from the disk or a snapshot into the state. A `value` of `None` removes the pair.
     pub fn restore(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), DecodeError> {
         match (decode(key)?, value) {
             (PairKey::Thing(_), Some(value)) => self.insert(&decode(value)?),
@@ -128,15 +130,18 @@ impl State {
         gone.map(CommittedChange::Gone).chain(news.map(CommittedChange::Put)).collect()
     }
 
-    /// The keys from `first` on that are of the same kind, and of the same service if they belong to one. Not for instances.
+    /// The keys from `first` on that are of the same kind, and of the same service if they belong to one. Not for
+    /// instances.
     pub(super) fn keys_like(&self, first: CommittedKey) -> impl Iterator<Item = &CommittedKey> {
         let keys = self.values.range(first.clone()..).map(|(key, _)| &**key);
         keys.take_while(move |key| discriminant(*key) == discriminant(&first) && key.service() == first.service())
     }
 
-    /// Adds or replaces a value. Returns its pair, if that changed.
+    /// Adds or replaces a value, and updates the state hash. Returns the pair to write to the disk, or `None` if the
+    /// same value was there.
     pub(super) fn insert(&mut self, value: &CommittedValue) -> Option<Pair> {
-        let (key, bytes) = (value.key(), encode(value));
+        let key = value.key();
+        let bytes = encode(value);
         let name = value_key(&key);
         let new = pair_hash(&name, &bytes);
         if let CommittedValue::FormerConfig(former) = value {
@@ -149,7 +154,8 @@ impl State {
         self.replace_hash(old, Some(new)).then_some((name, Some(bytes)))
     }
 
-    /// Removes a value. Returns its pair, if it existed.
+    /// Removes a value, and updates the state hash. Returns the deletion to write to the disk, or `None` if there was
+    /// no value.
     pub(super) fn remove(&mut self, key: &CommittedKey) -> Option<Pair> {
         let old = match key {
             CommittedKey::Instance(service, ip, port) => self.instances.remove(service, ip, *port),
@@ -161,9 +167,11 @@ impl State {
         self.replace_hash(old, None).then(|| (value_key(key), None))
     }
 
-    /// Remembers or forgets a proposal. Returns its pair, if that changed.
+    /// Stores the outcome of the proposal `(origin, number)`, or forgets it for `None`, and updates the state hash and
+    /// the turn. Returns the pair to write to the disk, or `None` if nothing changed.
     pub(super) fn set_applied(&mut self, id: (u128, u64), done: Option<AppliedProposal>) -> Option<Pair> {
-        let (name, bytes) = (applied_key(id), done.as_ref().map(encode));
+        let name = applied_key(id);
+        let bytes = done.as_ref().map(encode);
         let new = bytes.as_ref().map(|bytes| pair_hash(&name, bytes));
         self.turn = self.turn.max(done.as_ref().map_or(0, |done| done.turn));
         let old = match done.zip(new) {
@@ -173,25 +181,30 @@ impl State {
         self.replace_hash(old.map(|old| old.1), new).then_some((name, bytes))
     }
 
-    /// Returns whether the two differ.
+    /// Updates the state hash after the hash of a pair changed; `None` means absent. Returns whether the pair changed.
     fn replace_hash(&mut self, old: Option<u64>, new: Option<u64>) -> bool {
         self.hash = self.hash.wrapping_add(new.unwrap_or(0)).wrapping_sub(old.unwrap_or(0));
         old != new
     }
 }
 
+/// The encoded key under which a committed value is stored.
 fn value_key(key: &CommittedKey) -> Bytes {
     encode(&PairKey::Thing(key))
 }
 
+/// The encoded key under which the outcome of a proposal is stored.
 fn applied_key((origin, number): (u128, u64)) -> Bytes {
     encode(&<PairKey>::Done(origin, number))
 }
 
+/// What one encoded pair adds to the state hash. All nodes must compute the same.
 fn pair_hash(key: &[u8], value: &[u8]) -> u64 {
     xxh3_64_with_seed(value, xxh3_64(key))
 }
 
+/// Decodes a value that the state itself has encoded, and panics on invalid bytes. The content of a config shares the
+/// memory of `bytes`.
 fn decoded(bytes: &Bytes) -> CommittedValue {
     decode::<CommittedValue>(bytes).expect("the state has encoded it").sharing(bytes)
 }

@@ -1,7 +1,8 @@
 //! The delayed task engine (Nacos `NacosDelayTaskExecuteEngine`). It never reads a clock.
 //!
-//! `DelayedTasks` serves two purposes. It debounces: successive changes merge into one task, which keeps its first due time.
-//! And it tracks timeouts of heartbeats and polls: each only updates the task, which is rescheduled when it comes due.
+//! `DelayedTasks` serves two purposes. It debounces: successive changes merge into one task, which keeps its first due
+//! time. And it tracks timeouts of heartbeats and polls: each only updates the task, which is rescheduled when it comes
+//! due.
 
 mod slots;
 pub mod steps;
@@ -19,7 +20,7 @@ pub(crate) use slots::Slots;
 pub struct DelayedTasks<K, T> {
     tasks: BTreeMap<K, (Tick, T)>,
     due: BTreeSet<(Tick, K)>,
-    /// Added to all due times in the two above.
+    /// The sum of all postponements. It is added to the times stored in `tasks` and `due`.
     postponed: Millis,
 }
 
@@ -36,7 +37,8 @@ impl<K: Ord + Clone, T> DelayedTasks<K, T> {
         self.merge(key, task, at, |present, later| *present = later);
     }
 
-    /// The same, but `merge` combines the two tasks.
+    /// Adds `task` for `key`, due at `at`. If the key already has a task, `merge` combines the two, and the earlier due
+    /// time applies.
     pub(crate) fn merge(&mut self, key: K, task: T, at: Tick, merge: impl FnOnce(&mut T, T)) {
         steps::count(1);
         let at = Tick(at.0.saturating_sub(self.postponed));
@@ -60,7 +62,7 @@ impl<K: Ord + Clone, T> DelayedTasks<K, T> {
         self.tasks.remove_entry(&key).map(|(key, (_, task))| (key, task))
     }
 
-    /// Drops the task of `key`.
+    /// Removes and returns the task of `key`, whether or not it is due.
     pub(crate) fn remove(&mut self, key: K) -> Option<T> {
         steps::count(1);
         let (at, task) = self.tasks.remove(&key)?;
@@ -99,12 +101,12 @@ impl<K: Ord + Clone, T> DelayedTasks<K, T> {
         self.due.first().map(|(at, _)| *at + self.postponed)
     }
 
-    /// Makes all tasks due later. Takes one step, however many there are.
+    /// Delays all current tasks by `by` milliseconds, in constant time.
     pub(crate) fn postpone(&mut self, by: Millis) {
         self.postponed += by;
     }
 
-    /// The time without all postponements. By this clock a due time never changes.
+    /// `now` minus the sum of all postponements. On this clock, postponing does not change the due time of a task.
     pub(crate) fn elapsed(&self, now: Tick) -> Millis {
         now.0.saturating_sub(self.postponed)
     }

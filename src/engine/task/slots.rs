@@ -6,10 +6,11 @@ use slab::Slab;
 
 use crate::task::steps;
 
-/// Values in one block. A new block copies no existing values, so adding a value takes no longer when there are millions.
+/// Values in one block. A new block copies no existing values, so adding a value takes no longer when there are
+/// millions.
 const BLOCK: usize = 4_096;
 
-/// Values, each with a number that is reused once the value is removed. Each use counts as a step.
+/// Values, each with a number that is reused once the value is removed. Each use adds 1 to the work count in `steps`.
 #[derive(Debug)]
 pub(crate) struct Slots<T> {
     blocks: Vec<Slab<T>>,
@@ -49,7 +50,7 @@ impl<T> Slots<T> {
         slot
     }
 
-    /// Removes a value that exists.
+    /// Removes and returns a value. Its number may be reused. Panics if the slot is empty.
     pub(crate) fn remove(&mut self, slot: usize) -> T {
         steps::count(1);
         let block = &mut self.blocks[slot / BLOCK];
@@ -71,7 +72,8 @@ impl<T> Slots<T> {
         self.blocks.get(slot / BLOCK)?.get(slot % BLOCK)
     }
 
-    /// All values with their numbers. Each value counts as a step.
+    /// All values with their numbers. Each adds 1 to the count in `steps`, by which tests bound the work under the
+    /// lock.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (usize, &T)> {
         let all = self.blocks.iter().enumerate();
         let all = all.flat_map(|(number, block)| block.iter().map(move |(slot, value)| (number * BLOCK + slot, value)));

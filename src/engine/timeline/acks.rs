@@ -27,6 +27,7 @@ pub enum AckState {
 }
 
 impl AckState {
+    /// Combines the states of two nodes. The result is done only if both are.
     fn merge(self, other: Self) -> Self {
         match (self, other) {
             (Self::Done { at, subscribers, missed }, Self::Done { at: then, subscribers: more, missed: too }) => {
@@ -50,7 +51,8 @@ struct AckWait {
 pub(super) struct AckWaits(BTreeMap<(CompactString, Option<Arc<ServiceKey>>), Vec<AckWait>>);
 
 impl AckWaits {
-    /// Follows the next event of a node. Returns whether it is about pushes only.
+    /// Updates the waits for acks with the next event of a node. Returns true if the event is only about pushes, and so
+    /// does not belong in the timeline.
     pub(super) fn follow(&mut self, node: &CompactString, event: &Event) -> bool {
         let (revision, last, ack_state) = match event.kind {
             EventKind::Pushed { revision } => (revision, None, AckState::Pending),
@@ -75,7 +77,8 @@ impl AckWaits {
         true
     }
 
-    /// None if nobody had to be told.
+    /// Whether the subscribers on all nodes have acknowledged the list after an event. `None` if the event caused no
+    /// push.
     pub(super) fn ack_state(&self, moment: &TimelineEvent) -> Option<AckState> {
         if moment.address.is_none() || matches!(moment.kind, EventKind::Inherited(_) | EventKind::Held { .. }) {
             return None;

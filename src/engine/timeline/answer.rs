@@ -28,7 +28,8 @@ pub struct ExplainScope {
 /// An instance as it is registered now.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct InstanceState {
-    /// When it was registered, in milliseconds since 1970. None for a persistent instance, whose registration has no time.
+    /// When it was registered, in milliseconds since 1970. None for a persistent instance, whose registration has no
+    /// time.
     pub since: Option<Millis>,
     /// Whether lists show it as healthy.
     pub healthy: bool,
@@ -42,17 +43,20 @@ pub struct InstanceState {
     pub origin: Option<CompactString>,
     /// When that origin was heard last, if its list is stale.
     pub stale_since: Option<Millis>,
-    /// The site that callers get instead of it.
+    /// The standby site that callers get instead of this instance.
     pub reserve: Option<CompactString>,
 }
 
-/// Answers in a sentence for each instance, first for those that are missing. `now` has the instances that are registered.
+/// The summary of `roster explain`: one text for each instance, with its state and the reason, missing instances first.
+/// Instances beyond the first 20 are only counted. `now` has the registered instances. `asked` filters nothing: it only
+/// words the answer if there is no instance at all.
 pub fn answer(asked: &ExplainScope, timeline: &Timeline, now: &BTreeMap<InstanceKey, InstanceState>) -> Vec<String> {
     let language = timeline.language;
     let mut missing: Vec<_> = timeline.ends().iter().filter(|(place, _)| !now.contains_key(place)).collect();
     missing.sort_by_key(|(_, end)| std::cmp::Reverse(end.at));
     let gone = missing.into_iter().map(|(place, InstanceEnd { at, why })| {
-        let (place, at) = (describe(language, place), time(*at));
+        let place = describe(language, place);
+        let at = time(*at);
         let missing = phrase!(language, "{place} is missing since {at}.", "{place} 自 {at} 起缺失。");
         match why {
             InstanceEndReason::Ended(cause) => language.join(&[missing, timeline.describe_end(cause)]),
@@ -95,17 +99,21 @@ pub fn answer(asked: &ExplainScope, timeline: &Timeline, now: &BTreeMap<Instance
     all
 }
 
-/// An instance. The group and the namespace are named if they are not the defaults.
+/// Names an instance in a sentence. Cluster, group and namespace are left out if they are the defaults.
 fn describe(language: Language, (service, address): &InstanceKey) -> String {
-    let (ServiceKey { namespace, group, name }, cluster, address) = (&**service, &address.cluster, address.host_port());
+    let ServiceKey { namespace, group, name } = &**service;
+    let cluster = &address.cluster;
+    let address = address.host_port();
     let cluster = if cluster == DEFAULT_CLUSTER { String::new() } else { format!(" ({cluster})") };
-    let group = match group == DEFAULT_GROUP {
-        true => String::new(),
-        false => phrase!(language, " in group {group}", "（分组 {group}）"),
+    let group = if group == DEFAULT_GROUP {
+        String::new()
+    } else {
+        phrase!(language, " in group {group}", "（分组 {group}）")
     };
-    let namespace = match namespace == DEFAULT_NAMESPACE {
-        true => String::new(),
-        false => phrase!(language, " of namespace {namespace}", "（命名空间 {namespace}）"),
+    let namespace = if namespace == DEFAULT_NAMESPACE {
+        String::new()
+    } else {
+        phrase!(language, " of namespace {namespace}", "（命名空间 {namespace}）")
     };
     phrase!(
         language,
@@ -114,9 +122,11 @@ fn describe(language: Language, (service, address): &InstanceKey) -> String {
     )
 }
 
-/// An instance that is registered, and its state.
+/// Describes the state of a registered instance (disabled, unhealthy, leased, without weight, or healthy), with the
+/// last event that explains it.
 fn state(timeline: &Timeline, place: &InstanceKey, shown: &InstanceState) -> String {
-    let (language, name) = (timeline.language, describe(timeline.language, place));
+    let language = timeline.language;
+    let name = describe(timeline.language, place);
     let of_it = |moment: &&TimelineEvent| {
         moment.address.as_ref() == Some(&place.1) && moment.service.as_ref() == Some(&place.0)
     };
@@ -169,6 +179,7 @@ fn state(timeline: &Timeline, place: &InstanceKey, shown: &InstanceState) -> Str
     }
 }
 
+/// The sentence for a question that matches no instance, neither now nor in the recorded events.
 fn unknown(language: Language, asked: &ExplainScope) -> String {
     let since = time(asked.begins);
     let name = asked.service.as_ref().map(|service| &service.name);

@@ -34,17 +34,17 @@ pub enum InstanceEndReason {
 type Registrations = BTreeMap<ClientId, (HybridTime, Option<CompactString>)>;
 
 impl Timeline {
-    /// How each instance ended that may be missing.
+    /// The last known end of each instance. It explains the instance's absence if it is not registered now.
     pub fn ends(&self) -> &BTreeMap<InstanceKey, InstanceEnd> {
         &self.ends
     }
 
-    /// Finds out how instances ended. Lists show only the newest registration of an address. So this also finds out when another
-    /// one is hidden or shown again.
+    /// Replays the registrations of each address to find out how each instance ended. Also notes on each event which
+    /// other client's registration it hides or reveals, because lists show only the newest.
     pub(super) fn follow_registrations(&mut self) {
         let mut all: BTreeMap<InstanceKey, Registrations> = BTreeMap::new();
-        // Registrations that have ended: their time, and whether their own node said so. A node that lags behind may record them
-        // again later.
+        // Registrations that have ended: their time, and whether their own node said so. A node that lags behind may
+        // record them again later.
         let mut ended: BTreeMap<(InstanceKey, ClientId), (HybridTime, bool)> = BTreeMap::new();
         for moment in &mut self.moments {
             if let EventKind::Started = moment.kind {
@@ -69,13 +69,13 @@ impl Timeline {
                 _ => continue,
             };
             let key = (place.clone(), client.clone());
-            let is_copy = moment.kind.cause().is_some_and(Cause::is_replicated);
+            let is_replica = moment.kind.cause().is_some_and(Cause::is_replicated);
             // After a long pause, a node hears of an end whose cause the others have forgotten.
             let has_no_cause = moment.kind.cause().is_some_and(|cause| *cause.origin().0 == Cause::Unknown);
             let is_late = |(last, is_final): &(HybridTime, bool)| {
                 published <= *last && (*is_final || has_no_cause || why == InstanceEndReason::Unknown)
             };
-            if is_copy && ended.get(&key).is_some_and(is_late) {
+            if is_replica && ended.get(&key).is_some_and(is_late) {
                 continue;
             }
             if let InstanceEndReason::Ended(cause) = &why {
@@ -87,7 +87,9 @@ impl Timeline {
             let registrations = all.entry(place.clone()).or_default();
             registrations.remove(client);
             moment.other = registrations.iter().max_by_key(|(_, (since, _))| *since).map(|(other, _)| other.clone());
-            registrations.extend(published.map(|published| (client.clone(), (published, moment.home.clone()))));
+            if let Some(published) = published {
+                registrations.insert(client.clone(), (published, moment.home.clone()));
+            }
             if published.is_some() || moment.other.is_none() {
                 self.ends.insert(place, InstanceEnd { at: moment.clock(), why });
             }

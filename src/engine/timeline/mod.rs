@@ -1,8 +1,8 @@
-//! For `roster explain`: merges the recorded events of all nodes into one timeline, and describes it in plain sentences. Start at
-//! [`Timeline::new`].
+//! For `roster explain`: merges the recorded events of all nodes into one timeline, and describes it in plain
+//! sentences. Start at [`Timeline::new`].
 //!
-//! Most events are recorded by several nodes. They are the same if they have the same identity, such as the time of a registration,
-//! which is the same on all nodes. The node of the client knows best why something happened.
+//! Most events are recorded by several nodes. They are the same if they have the same identity, such as the time of a
+//! registration, which is the same on all nodes. The node of the client knows best why something happened.
 
 mod acks;
 mod answer;
@@ -25,7 +25,8 @@ use roster_model::{
 };
 pub use sentence::span;
 
-/// The same setting or state, recorded by two nodes within this time, is one event. Registrations are identified exactly.
+/// The same setting or state, recorded by two nodes within this time, is one event. Registrations are identified
+/// exactly.
 const TOGETHER: Millis = 15_000;
 
 /// The events that one node recorded.
@@ -86,7 +87,8 @@ impl Timeline {
         }
         all.sort_by_key(|(_, event)| (is_before_its_cause(event), event.at));
         let mut timeline = Self { names, ..Self::default() };
-        let (mut known, mut acks) = (BTreeMap::new(), AckWaits::default());
+        let mut known = BTreeMap::new();
+        let mut acks = AckWaits::default();
         for (node, event) in all {
             if !acks.follow(&node, &event) {
                 timeline.add(node, event, &mut known);
@@ -99,19 +101,20 @@ impl Timeline {
         timeline
     }
 
-    /// Keeps only what is about nodes and these services.
+    /// Drops the events and instance ends of the services that `matches` rejects. Events about nodes stay.
     pub fn retain(&mut self, matches: impl Fn(&ServiceKey) -> bool) {
         self.ends.retain(|(service, _), _| matches(service));
         self.moments.retain(|moment| moment.service.as_ref().is_none_or(|service| matches(service)));
     }
 
-    /// Removes what happened to nodes before anything happened to an instance or a service.
+    /// Drops the events before the first one about a service or an instance. If there is none, drops all events.
     pub fn begin_with_services(&mut self) {
         let first = self.moments.iter().find(|moment| moment.service.is_some()).map(|moment| moment.at);
         self.moments.retain(|moment| first.is_some_and(|first| moment.at >= first));
     }
 
-    /// Adds an event, or notes that another node has it, too. `known` has the last event with each identity.
+    /// Adds an event that `node` recorded, or merges it with the same event from another node and keeps the better
+    /// known cause. `known` maps each identity to the index of its last event.
     fn add(&mut self, node: CompactString, event: Event, known: &mut BTreeMap<u64, usize>) {
         let (identity, is_exact) = identify(&event);
         let same = identity.and_then(|identity| known.get(&identity)).map(|place| &mut self.moments[*place]);
@@ -127,7 +130,9 @@ impl Timeline {
             moment.seen.push((node, event.at));
             return;
         }
-        known.extend(identity.map(|identity| (identity, self.moments.len())));
+        if let Some(identity) = identity {
+            known.insert(identity, self.moments.len());
+        }
         let Event { at, ahead, service, address, kind } = event;
         let home = home(&kind, &node, &self.names);
         let seen = vec![(node, at)];
@@ -151,15 +156,16 @@ impl TimelineEvent {
         self.at.millis().saturating_sub(self.ahead)
     }
 
-    /// When the last subscriber had acknowledged the new list, by the same clock.
+    /// When the last subscriber acknowledged the new list, in milliseconds since 1970. `None` if there was no push, or
+    /// an ack is outstanding or was missed.
     pub fn acknowledged(&self) -> Option<Millis> {
         let AckState::Done { at, missed: 0, .. } = self.ack_state? else { return None };
         Some(at.millis().saturating_sub(self.ahead))
     }
 }
 
-/// Whether an event is older than the registration that it is about. Its node does not follow the clock of the client's node
-/// then, so its time must not decide the order.
+/// Whether an event is dated more than [`TOGETHER`] before the registration that it is about. The recording node's
+/// clock was behind then, so the event's time must not decide the order.
 fn is_before_its_cause(event: &Event) -> bool {
     let (EventKind::Registered { published, .. }
     | EventKind::Changed { published, .. }
@@ -170,15 +176,19 @@ fn is_before_its_cause(event: &Event) -> bool {
     event.at.millis() + TOGETHER < published.millis()
 }
 
-/// What the same event has on all nodes. None if only one node can have it. Also returns whether two different events never have
-/// the same identity.
+/// A hash by which the records of one event on different nodes are matched; `None` if only one node records it. Also
+/// returns whether the hash is unique to the event. If not, the records must also be close in time.
 fn identify(event: &Event) -> (Option<u64>, bool) {
     let mut hash = Fingerprint::default();
-    event.service.iter().for_each(|service| hash.service(service));
+    if let Some(service) = &event.service {
+        hash.service(service);
+    }
     if let Some(Address { ip, port, cluster }) = &event.address {
-        [ip, cluster].into_iter().for_each(|text| hash.text(text));
+        hash.text(ip);
+        hash.text(cluster);
         hash.number(u64::from(*port));
     }
+    // `kind` is an arbitrary tag that keeps the hashes of different kinds of events apart.
     let (kind, of, number, is_exact) = match &event.kind {
         EventKind::Registered { client, published, .. } => (1, client.as_str(), published.0, true),
         EventKind::Changed { client, published, .. } => (2, client.as_str(), published.0, true),
@@ -212,7 +222,8 @@ fn identify(event: &Event) -> (Option<u64>, bool) {
     (Some(hash.finish()), is_exact)
 }
 
-/// How well a node knows why something happened.
+/// Ranks how well a node's record explains an event. The record with the highest rank is shown: the node where the
+/// event happened outranks those that only received it.
 fn certainty(kind: &EventKind) -> u8 {
     match kind.cause() {
         Some(cause) if !cause.is_replicated() => 4,
@@ -223,7 +234,7 @@ fn certainty(kind: &EventKind) -> u8 {
     }
 }
 
-/// The node of the client.
+/// The address of the client's node, as far as the cause of an event that `node` recorded reveals it.
 fn home(kind: &EventKind, node: &CompactString, names: &BTreeMap<NodeId, CompactString>) -> Option<CompactString> {
     match kind.cause()? {
         Cause::Told(home, _) | Cause::LeaseOver(home) => names.get(home).cloned(),

@@ -2,7 +2,8 @@
 
 use roster_model::{EventKind, InstanceDiff, Language, Override, Requester, phrase};
 
-/// The subject of a sentence: the user, or the address if nobody had to log in.
+/// Names a requester as the subject of a sentence: the user, or the address if nobody had to log in. "Somebody" for
+/// `None`.
 pub(super) fn person(language: Language, by: Option<&Requester>) -> String {
     match by {
         Some(Requester { user: Some(user), .. }) => phrase!(language, "{user}", "{user} "),
@@ -19,18 +20,18 @@ pub fn describe_operation(language: Language, kind: &EventKind) -> Option<String
             phrase!(language, "What somebody had set on it has ended.", "对它的手动设置已失效。")
         }
         EventKind::Set { changes, .. } if *changes != InstanceDiff::default() => {
-            let changes = effect(language, changes);
+            let changes = describe_effect(language, changes);
             phrase!(language, "{who} {changes}.", "{who}{changes}。")
         }
         EventKind::Set { value: Some(value), .. } => {
-            let value = set(language, value);
+            let value = describe_override(language, value);
             phrase!(language, "{who} set {value}.", "{who}设置了{value}。")
         }
         EventKind::Set { value: None, .. } => {
             phrase!(language, "{who} removed what was set on it.", "{who}清除了对它的手动设置。")
         }
         EventKind::Inherited(value) => {
-            let value = set(language, value);
+            let value = describe_override(language, value);
             phrase!(
                 language,
                 "It inherited what somebody had set on its address before: {value}.",
@@ -51,11 +52,13 @@ pub fn describe_operation(language: Language, kind: &EventKind) -> Option<String
     })
 }
 
-fn effect(language: Language, InstanceDiff { weight, enabled, metadata }: &InstanceDiff) -> String {
+/// Describes what an override changed, as the predicate of a sentence: "changed the weight from 1 to 2 and disabled
+/// it".
+fn describe_effect(language: Language, InstanceDiff { weight, enabled, metadata }: &InstanceDiff) -> String {
     let weight = weight.map(|(before, now)| {
         phrase!(language, "changed the weight from {before} to {now}", "将权重由 {before} 改为 {now}")
     });
-    let enabled = enabled.map(|enabled| is_enabled(language, enabled));
+    let enabled = enabled.map(|enabled| enabled_word(language, enabled));
     let enabled = enabled.map(|enabled| phrase!(language, "{enabled} it", "{enabled}了它"));
     let keys = metadata.join(", ");
     let metadata =
@@ -63,7 +66,8 @@ fn effect(language: Language, InstanceDiff { weight, enabled, metadata }: &Insta
     [weight, enabled, metadata].into_iter().flatten().collect::<Vec<_>>().join(&phrase!(language, " and ", "，"))
 }
 
-pub(super) fn is_enabled(language: Language, enabled: bool) -> &'static str {
+/// The word "enabled" or "disabled" in a language.
+pub(super) fn enabled_word(language: Language, enabled: bool) -> &'static str {
     match (language, enabled) {
         (Language::English, true) => "enabled",
         (Language::English, false) => "disabled",
@@ -72,9 +76,10 @@ pub(super) fn is_enabled(language: Language, enabled: bool) -> &'static str {
     }
 }
 
-fn set(language: Language, Override { weight, enabled, metadata, .. }: &Override) -> String {
+/// Lists the values of an override, such as "weight 2 and disabled".
+fn describe_override(language: Language, Override { weight, enabled, metadata, .. }: &Override) -> String {
     let weight = weight.map(|weight| phrase!(language, "weight {weight}", "权重 {weight}"));
-    let enabled = enabled.map(|enabled| is_enabled(language, enabled).to_owned());
+    let enabled = enabled.map(|enabled| enabled_word(language, enabled).to_owned());
     let keys = metadata.iter().map(|(key, _)| key).collect::<Vec<_>>().join(", ");
     let metadata = (!keys.is_empty()).then(|| phrase!(language, "metadata ({keys})", "元数据（{keys}）"));
     [weight, enabled, metadata].into_iter().flatten().collect::<Vec<_>>().join(&phrase!(language, " and ", "、"))

@@ -7,20 +7,21 @@ use roster_model::{
 
 use crate::timeline::{
     AckState, Timeline, TimelineEvent,
-    operator::{describe_operation, is_enabled, person},
+    operator::{describe_operation, enabled_word, person},
 };
 
 /// A node that notices something this much later than the first one was cut off, or did not run.
 const LATE: Millis = 2_000;
 
-/// A time in milliseconds since 1970, for people.
+/// Formats milliseconds since 1970 as date and time in UTC, for people.
 pub(super) fn time(at: Millis) -> String {
     roster_model::moment(at).replace('T', " ").replace('Z', " UTC")
 }
 
 /// A duration for people, such as `250 ms` or `3 min`.
 pub fn span(language: Language, millis: Millis) -> String {
-    let (seconds, minutes) = ((millis + 500) / 1_000, millis / 60_000);
+    let seconds = (millis + 500) / 1_000;
+    let minutes = millis / 60_000;
     match millis {
         0..1_000 => phrase!(language, "{millis} ms", "{millis} 毫秒"),
         1_000..120_000 => phrase!(language, "{seconds} s", "{seconds} 秒"),
@@ -28,17 +29,20 @@ pub fn span(language: Language, millis: Millis) -> String {
     }
 }
 
+/// Names a client in a sentence: an origin, a client over HTTP, or the address of a connection.
 fn client(language: Language, client: &ClientId) -> String {
     let (host, port) = client.host_port();
-    match client.is_address() {
-        _ if let Some(origin) = client.origin() => phrase!(language, "the origin {origin}", "来源 {origin}"),
-        true => phrase!(language, "a client over HTTP", "一个 HTTP 客户端"),
-        false => phrase!(language, "the client {host}:{port}", "客户端 {host}:{port}"),
+    if let Some(origin) = client.origin() {
+        phrase!(language, "the origin {origin}", "来源 {origin}")
+    } else if client.is_address() {
+        phrase!(language, "a client over HTTP", "一个 HTTP 客户端")
+    } else {
+        phrase!(language, "the client {host}:{port}", "客户端 {host}:{port}")
     }
 }
 
 impl Timeline {
-    /// A sentence or two for each thing that happened.
+    /// Describes an event: what happened, whether subscribers got the new list, and which nodes noticed it late.
     pub fn describe(&self, moment: &TimelineEvent) -> String {
         let language = self.language;
         let mut sentences = vec![self.describe_kind(moment)];
@@ -59,7 +63,9 @@ impl Timeline {
             }
             _ => {}
         }
-        sentences.extend(moment.ack_state.map(|ack_state| describe_acks(language, moment, ack_state)));
+        if let Some(ack_state) = moment.ack_state {
+            sentences.push(describe_acks(language, moment, ack_state));
+        }
         // Other things may be different events that look the same.
         let is_one = matches!(moment.kind, EventKind::Registered { .. } | EventKind::Ended { .. });
         for (node, at) in moment.seen.iter().filter(|_| is_one) {
@@ -72,15 +78,17 @@ impl Timeline {
         language.join(&sentences)
     }
 
+    /// The main sentence for an event: what happened, and why.
     fn describe_kind(&self, moment: &TimelineEvent) -> String {
-        let (language, seen) = (self.language, seen_by(moment));
+        let language = self.language;
+        let seen = seen_by(moment);
         match &moment.kind {
             EventKind::Registered { client, agent, .. } => {
                 let home = moment.home.as_deref().unwrap_or_default();
                 describe_registered(language, client, agent, home)
             }
             EventKind::Changed { changes, .. } => {
-                let changes = changed(language, changes);
+                let changes = describe_diff(language, changes);
                 phrase!(language, "It was registered again with {changes}.", "它被重新注册：{changes}。")
             }
             EventKind::Health { healthy, cause, .. } => describe_health(language, *healthy, cause),
@@ -100,17 +108,18 @@ impl Timeline {
             EventKind::Failover(site) => describe_failover(language, site.as_deref()),
             EventKind::Checked { healthy, reason, by, .. } => {
                 let by = self.name(*by);
-                match healthy {
-                    true => phrase!(
+                if *healthy {
+                    phrase!(
                         language,
                         "It is healthy again by the health check of {by}: {reason}.",
                         "{by} 的健康检查显示它已恢复健康：{reason}。"
-                    ),
-                    false => phrase!(
+                    )
+                } else {
+                    phrase!(
                         language,
                         "It became unhealthy by the health check of {by}: {reason}.",
                         "{by} 的健康检查显示它不健康：{reason}。"
-                    ),
+                    )
                 }
             }
             EventKind::Set { .. } | EventKind::Inherited(_) | EventKind::Drained { .. } | EventKind::Configured(_) => {
@@ -125,7 +134,7 @@ impl Timeline {
             EventKind::Pushed { .. } | EventKind::Acknowledged { .. } => {
                 phrase!(language, "The list was pushed.", "列表已推送。")
             }
-            EventKind::Member(address, change) => member(language, address, *change, &seen),
+            EventKind::Member(address, change) => describe_member_event(language, address, *change, &seen),
             EventKind::Started => phrase!(language, "{seen} started.", "{seen} 启动。"),
             EventKind::Stopping => phrase!(language, "{seen} began to stop.", "{seen} 开始停止。"),
             EventKind::Lost(count) => phrase!(
@@ -136,10 +145,12 @@ impl Timeline {
         }
     }
 
+    /// Describes why an instance got a lease, and how long the lease lasts.
     fn describe_hold(&self, lease: Millis, cause: &Cause) -> String {
-        let (language, lease) = (self.language, span(self.language, lease));
+        let language = self.language;
+        let lease = span(self.language, lease);
         let why = match cause {
-            Cause::ReconnectLeaseOver(reason) => closed(language, *reason),
+            Cause::ReconnectLeaseOver(reason) => describe_close(language, *reason),
             Cause::LeaseOver(node) => {
                 let node = self.name(*node);
                 phrase!(
@@ -164,7 +175,8 @@ impl Timeline {
         ])
     }
 
-    /// Why a registration ended.
+    /// Says in the timeline's language why a registration ended. For a cause that another node reported, describes the
+    /// original cause.
     pub fn describe_end(&self, cause: &Cause) -> String {
         let language = self.language;
         match cause.origin().0 {
@@ -179,11 +191,11 @@ impl Timeline {
                     "{user}从 {address} 通过 HTTP 注销了它。"
                 )
             }
-            Cause::Closed(reason) => closed(language, *reason),
+            Cause::Closed(reason) => describe_close(language, *reason),
             Cause::ReconnectLeaseOver(reason) => {
                 let late =
                     phrase!(language, "It was not registered again during its lease.", "它没有在租约期内重新注册。");
-                language.join(&[closed(language, *reason), late])
+                language.join(&[describe_close(language, *reason), late])
             }
             Cause::Silence(millis) => {
                 let silence = span(language, *millis);
@@ -237,11 +249,13 @@ impl Timeline {
     }
 }
 
+/// Describes how many subscribers acknowledged the list after an event, and how long that took.
 fn describe_acks(language: Language, moment: &TimelineEvent, ack_state: AckState) -> String {
     let AckState::Done { at, subscribers, missed } = ack_state else {
         return phrase!(language, "Some subscribers have not acknowledged the new list.", "部分订阅者尚未确认新列表。");
     };
-    let (late, all) = (span(language, at.millis().saturating_sub(moment.at.millis())), subscribers + missed);
+    let late = span(language, at.millis().saturating_sub(moment.at.millis()));
+    let all = subscribers + missed;
     match (subscribers, missed) {
         (1, 0) => phrase!(
             language,
@@ -261,7 +275,7 @@ fn describe_acks(language: Language, moment: &TimelineEvent, ack_state: AckState
     }
 }
 
-/// `home` is the node of the client. It may be empty.
+/// Describes who registered an instance, and how. `home` is the node of the client, or empty if it is unknown.
 fn describe_registered(language: Language, client: &ClientId, agent: &str, home: &str) -> String {
     let (host, port) = client.host_port();
     let agent = if agent.is_empty() { String::new() } else { format!(" ({agent})") };
@@ -281,6 +295,7 @@ fn describe_registered(language: Language, client: &ClientId, agent: &str, home:
     }
 }
 
+/// Describes a failover to a standby site or, for `None`, the failback to the own site.
 pub(super) fn describe_failover(language: Language, site: Option<&str>) -> String {
     match site {
         Some(site) => phrase!(
@@ -292,6 +307,7 @@ pub(super) fn describe_failover(language: Language, site: Option<&str>) -> Strin
     }
 }
 
+/// Describes why an instance became healthy or unhealthy: heartbeats, an operator or its origin.
 fn describe_health(language: Language, healthy: bool, cause: &Cause) -> String {
     match cause.origin().0 {
         Cause::Committed(by) => match (person(language, by.as_deref()), healthy) {
@@ -315,7 +331,8 @@ fn describe_health(language: Language, healthy: bool, cause: &Cause) -> String {
     }
 }
 
-fn closed(language: Language, reason: CloseReason) -> String {
+/// Describes why the connection of an instance's client ended.
+fn describe_close(language: Language, reason: CloseReason) -> String {
     match reason {
         CloseReason::TransportBroke | CloseReason::ProxiedTransportBroke => phrase!(
             language,
@@ -358,20 +375,23 @@ fn closed(language: Language, reason: CloseReason) -> String {
     }
 }
 
-fn changed(language: Language, InstanceDiff { weight, enabled, metadata }: &InstanceDiff) -> String {
+/// Lists what a repeated registration changed, such as "weight 2 instead of 1, disabled".
+fn describe_diff(language: Language, InstanceDiff { weight, enabled, metadata }: &InstanceDiff) -> String {
     let weight =
         weight.map(|(before, now)| phrase!(language, "weight {now} instead of {before}", "权重由 {before} 改为 {now}"));
-    let enabled = enabled.map(|enabled| is_enabled(language, enabled).to_owned());
+    let enabled = enabled.map(|enabled| enabled_word(language, enabled).to_owned());
     let keys = metadata.join(", ");
     let metadata = (!keys.is_empty()).then(|| phrase!(language, "other metadata ({keys})", "元数据变化（{keys}）"));
     [weight, enabled, metadata].into_iter().flatten().collect::<Vec<_>>().join(", ")
 }
 
+/// The addresses of the nodes that recorded an event, separated by commas.
 fn seen_by(moment: &TimelineEvent) -> String {
     moment.seen.iter().map(|(node, _)| node.as_str()).collect::<Vec<_>>().join(", ")
 }
 
-fn member(language: Language, address: &str, change: MemberEvent, seen: &str) -> String {
+/// Describes a change in the status of the member at `address`, as observed by the nodes named in `seen`.
+fn describe_member_event(language: Language, address: &str, change: MemberEvent, seen: &str) -> String {
     match change {
         MemberEvent::Suspect => {
             phrase!(language, "{seen} did not hear the node {address}.", "{seen} 没有收到节点 {address} 的消息。")

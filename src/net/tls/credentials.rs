@@ -14,8 +14,8 @@ use webpki::{EndEntityCert, KeyUsage};
 
 use crate::tls::provider;
 
-/// The protocols that a server offers (ALPN). Clients that could use both get HTTP/1.1, as they do without TLS. gRPC clients only
-/// ask for `h2`.
+/// The protocols that a server offers (ALPN). Clients that could use both get HTTP/1.1, as they do without TLS. gRPC
+/// clients only ask for `h2`.
 const PROTOCOLS: [&[u8]; 2] = [b"http/1.1", b"h2"];
 
 /// Certificates of nodes have this name. So other certificates of the same CA do not open the cluster port.
@@ -30,7 +30,8 @@ pub struct TlsCredentials {
 }
 
 impl TlsCredentials {
-    /// Checks that the key belongs to the first certificate of the chain.
+    /// Combines a certificate chain, its key, and the CAs for the other side. Fails if the key does not belong to the
+    /// first certificate, but not if that has expired.
     pub(super) fn new(
         chain: Vec<CertificateDer<'static>>,
         key: PrivateKeyDer<'static>,
@@ -46,13 +47,13 @@ impl TlsCredentials {
         self.expires
     }
 
-    /// Whether clients accept the certificate for this host name or IP address.
+    /// Whether the certificate is issued for this host name or IP address. Its issuer and its expiry are not checked.
     pub fn covers(&self, host: &str) -> bool {
         self.certified.end_entity_cert().is_ok_and(|certificate| covers(certificate, host))
     }
 
-    /// The settings for a port that clients connect to. If there are CAs for clients, the certificate of a client must come from
-    /// one of them. With `required` each client needs a certificate.
+    /// The settings for a port that clients connect to. If there are CAs for clients, the certificate of a client must
+    /// come from one of them. With `required` each client needs a certificate.
     pub fn server(&self, required: bool) -> Result<ServerConfig, rustls::Error> {
         let builder = ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions()?;
         let builder = match &self.client_ca {
@@ -69,8 +70,9 @@ impl TlsCredentials {
         Ok(config)
     }
 
-    /// The settings for connections between nodes, for the calling and the called node. Both need a certificate of one of the CAs.
-    /// The calling node also checks the name [`NODE_NAME`]. TLS has no such check for the called node, so it must use [`is_node`].
+    /// The settings for connections between nodes, for the calling and the called node. Both need a certificate of one
+    /// of the CAs. The calling node also checks the name [`NODE_NAME`]. TLS has no such check for the called node, so
+    /// it must use [`is_node`].
     pub fn between_nodes(&self) -> Result<(ClientConfig, ServerConfig), NodeCertificateError> {
         let roots = self.client_ca.as_ref().ok_or(NodeCertificateError::OtherCa)?;
         self.check_node(roots)?;
@@ -84,7 +86,8 @@ impl TlsCredentials {
         Ok((caller, called))
     }
 
-    /// Checks that other nodes with the same CAs accept this certificate. It may have expired: the node still serves clients.
+    /// Fails unless this certificate has the name [`NODE_NAME`] and comes from one of `roots`, as other nodes demand.
+    /// An expired certificate passes, so that the node can still start and serve clients.
     fn check_node(&self, roots: &Arc<RootCertStore>) -> Result<(), NodeCertificateError> {
         let certificate = self.certified.end_entity_cert()?;
         if !is_node(certificate) {
@@ -122,18 +125,20 @@ pub enum NodeCertificateError {
     Tls(#[from] rustls::Error),
 }
 
-/// Whether this is the certificate of a node.
+/// Whether a certificate has the subject alternative name [`NODE_NAME`]. Its issuer and its expiry are not checked.
 pub fn is_node(certificate: &CertificateDer<'_>) -> bool {
     covers(certificate, NODE_NAME)
 }
 
+/// Whether a certificate is valid for this host name or IP address. Its issuer and its expiry are not checked.
 fn covers(certificate: &CertificateDer<'_>, host: &str) -> bool {
     let Ok(name) = ServerName::try_from(host) else { return false };
     EndEntityCert::try_from(certificate)
         .is_ok_and(|certificate| certificate.verify_is_valid_for_subject_name(&name).is_ok())
 }
 
-/// The settings for connections to a server whose certificate comes from one of these CAs. `own` is the certificate of the client.
+/// The settings for connections to a server whose certificate comes from one of these CAs. `own` is the certificate of
+/// the client.
 pub fn client(roots: RootCertStore, own: Option<&TlsCredentials>) -> Result<ClientConfig, rustls::Error> {
     let builder = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions()?;
     let builder = builder.with_root_certificates(roots);

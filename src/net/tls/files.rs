@@ -78,18 +78,22 @@ struct Content {
 }
 
 impl TlsFiles {
-    /// Reads the certificate, the key and the CAs, and checks that they fit together.
+    /// Reads the certificate, the key and the CAs, and checks that the key belongs to the certificate. Also returns the
+    /// [`Renewal`] that detects later changes of the files.
     pub fn load(&self) -> Result<(TlsCredentials, Renewal), TlsError> {
         let content = self.read()?;
         let credentials = self.parse(&content)?;
-        Ok((credentials, Renewal { files: self.clone(), used: content, failure: String::new(), times: 0 }))
+        Ok((credentials, Renewal { files: self.clone(), used: content, failure: String::new(), failed_checks: 0 }))
     }
 
+    /// Reads the bytes of all files, without parsing them.
     fn read(&self) -> Result<Content, TlsError> {
         let client_ca = self.client_ca.as_deref().map(read).transpose()?;
         Ok(Content { certificate: read(&self.certificate)?, key: read(&self.key)?, client_ca })
     }
 
+    /// Parses the PEM `content` of these files, and checks that the key belongs to the certificate. Errors name the
+    /// file at fault.
     fn parse(&self, content: &Content) -> Result<TlsCredentials, TlsError> {
         let chain = certificates(&self.certificate, &content.certificate)?;
         let key = PrivateKeyDer::from_pem_slice(&content.key).map_err(|_| TlsError::NoKey(self.key.clone()))?;
@@ -131,7 +135,7 @@ fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
     fs::read(path).map_err(|cause| TlsError::Read { path: path.to_owned(), cause })
 }
 
-/// The certificates in a PEM file: at least one.
+/// Parses the certificates in `pem`. Fails if there is none, or any part is malformed. `path` is only for the error.
 fn certificates(path: &Path, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let all: Vec<_> = CertificateDer::pem_slice_iter(pem).collect::<Result<_, _>>().unwrap_or_default();
     if all.is_empty() { Err(TlsError::NoCertificate(path.to_owned())) } else { Ok(all) }
@@ -142,25 +146,28 @@ pub struct Renewal {
     files: TlsFiles,
     /// What the files contained when they were last used.
     used: Content,
-    /// Why the files could not be used at the last checks, and at how many of them.
+    /// Why the files could not be used at the last failed check.
     failure: String,
-    times: u32,
+    /// How many checks in a row have failed with `failure`.
+    failed_checks: u32,
 }
 
 impl Renewal {
-    /// The new credentials, if the files have changed and fit together. It reads the files, so do not call it in an async task.
+    /// The new credentials, if the files have changed and fit together. It reads the files, so do not call it in an
+    /// async task.
     ///
-    /// Often one file is replaced after the other. So an error is only returned when two checks in a row find it, and only once.
+    /// Often one file is replaced after the other. So an error is only returned when two checks in a row find it, and
+    /// only once.
     pub fn check(&mut self) -> Result<Option<TlsCredentials>, TlsError> {
         let found = match self.files.read() {
             // After a reported error, the former files count as a renewal, so that the caller learns of the repair.
-            Ok(content) if content == self.used && self.times < 2 => Ok(None),
+            Ok(content) if content == self.used && self.failed_checks < 2 => Ok(None),
             Ok(content) => self.files.parse(&content).map(|credentials| Some((content, credentials))),
             Err(error) => Err(error),
         };
         let error = match found {
             Ok(renewed) => {
-                self.times = 0;
+                self.failed_checks = 0;
                 return Ok(renewed.map(|(content, credentials)| {
                     self.used = content;
                     credentials
@@ -171,10 +178,10 @@ impl Renewal {
         let text = error.to_string();
         if self.failure != text {
             self.failure = text;
-            self.times = 0;
+            self.failed_checks = 0;
         }
-        self.times = self.times.saturating_add(1);
-        if self.times == 2 { Err(error) } else { Ok(None) }
+        self.failed_checks = self.failed_checks.saturating_add(1);
+        if self.failed_checks == 2 { Err(error) } else { Ok(None) }
     }
 }
 

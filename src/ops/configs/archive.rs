@@ -12,10 +12,21 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use zip::{ZipArchive, ZipWriter, result::ZipError, write::SimpleFileOptions};
 
-/// The most files in an archive.
-const FILES: usize = 20_000;
-/// The most bytes of all files together, unpacked.
-const UNPACKED_BYTES: usize = 64 << 20;
+/// How large an archive may be.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ArchiveLimits {
+    /// The most files.
+    pub files: usize,
+    /// The most bytes of all files together, unpacked.
+    pub bytes: usize,
+}
+
+impl ArchiveLimits {
+    /// For an upload to a node. The default of `config_total_bytes` fits.
+    pub const UPLOAD: Self = Self { files: 20_000, bytes: 256 << 20 };
+    /// For a file that a command reads on the machine of its user.
+    pub const LOCAL: Self = Self { files: usize::MAX, bytes: usize::MAX / 2 };
+}
 
 /// The kind of index in an archive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,8 +53,8 @@ pub enum ArchiveError {
     #[error("the file is no zip, or it is damaged: {0}")]
     Zip(#[from] ZipError),
     /// The zip exceeds the limit for files or for unpacked bytes.
-    #[error("the zip has more than {FILES} files or {} MiB; export and import one group at a time", UNPACKED_BYTES >> 20)]
-    TooLarge,
+    #[error("the zip has more than {} files or {} MiB; `roster config import` sends it in parts", .0.files, .0.bytes >> 20)]
+    TooLarge(ArchiveLimits),
     /// The directory of the zip does not match its files.
     #[error("the zip is damaged, or has two files with one name")]
     Directory,
@@ -77,7 +88,7 @@ struct YamlIndexEntry {
     format: Option<String>,
 }
 
-/// The text before `=` in the line of a config.
+/// The key of a config in an index of the format [`IndexFormat::Lines`], such as `GROUP.app~yaml.app`.
 fn line_key(ConfigKey { group, id, .. }: &ConfigKey) -> String {
     match id.rsplit_once('.') {
         Some((stem, extension)) => format!("{group}.{stem}~{extension}.app"),
@@ -85,7 +96,7 @@ fn line_key(ConfigKey { group, id, .. }: &ConfigKey) -> String {
     }
 }
 
-/// Makes an archive.
+/// Packs configs into a zip that Nacos can import, with an index in the given format.
 pub fn write(configs: &[Config], format: IndexFormat) -> Result<Vec<u8>, ZipError> {
     let mut zip = ZipWriter::new(Cursor::new(Vec::new()));
     let mut add = |name: &str, text: &str| {
@@ -118,18 +129,21 @@ fn invalid(name: &str, why: impl Display) -> ArchiveError {
     ArchiveError::File(name.to_owned(), format!("{why}"))
 }
 
-/// The files of a zip with their names, in their order. The sizes that the zip states are not believed.
-fn unpack(bytes: &[u8]) -> Result<Vec<(String, Vec<u8>)>, ArchiveError> {
+/// Returns the name and content of each file in a zip, in their order. The limit applies to the bytes that are really
+/// unpacked, because a zip bomb may lie about its sizes. Also refuses duplicate names, and paths that lead out of the
+/// zip.
+fn unpack(bytes: &[u8], limits: ArchiveLimits) -> Result<Vec<(String, Vec<u8>)>, ArchiveError> {
     let mut zip = ZipArchive::new(Cursor::new(bytes))?;
-    if zip.len() > FILES {
-        return Err(ArchiveError::TooLarge);
+    if zip.len() > limits.files {
+        return Err(ArchiveError::TooLarge(limits));
     }
     // The reader silently skips a repeated name, and all records after the number that the zip states.
     let directory = bytes.get(zip.central_directory_start() as usize..).unwrap_or_default();
     if directory.windows(4).filter(|start| start == b"PK\x01\x02").count() != zip.len() {
         return Err(ArchiveError::Directory);
     }
-    let (mut files, mut room) = (Vec::new(), UNPACKED_BYTES);
+    let mut files = Vec::new();
+    let mut room = limits.bytes;
     for index in 0..zip.len() {
         let file = zip.by_index(index)?;
         let name = file.name()?.into_owned();
@@ -139,27 +153,38 @@ fn unpack(bytes: &[u8]) -> Result<Vec<(String, Vec<u8>)>, ArchiveError> {
         if !file.is_dir() {
             let mut content = Vec::new();
             file.take(room as u64 + 1).read_to_end(&mut content).map_err(|error| invalid(&name, error))?;
-            room = room.checked_sub(content.len()).ok_or(ArchiveError::TooLarge)?;
+            room = room.checked_sub(content.len()).ok_or(ArchiveError::TooLarge(limits))?;
             files.push((name, content));
         }
     }
     Ok(files)
 }
 
-/// Reads an archive with either index, or with none. Its configs get the namespace and the author.
-pub fn read(bytes: &[u8], namespace: &str, by: &ChangedBy) -> Result<ConfigArchive, ArchiveError> {
-    let mut files = unpack(bytes)?;
+/// Reads the configs in a zip of Nacos, with an index in either format or with none, and gives them `namespace` and the
+/// author `by`. Files that are empty, misplaced or missing from a YAML index are reported as unrecognized. An illegal
+/// name, or a content that is not UTF-8, fails the whole archive.
+pub fn read(
+    bytes: &[u8],
+    namespace: &str,
+    by: &ChangedBy,
+    limits: ArchiveLimits,
+) -> Result<ConfigArchive, ArchiveError> {
+    let mut files = unpack(bytes, limits)?;
     let mut take_index = |format: IndexFormat| {
         let (name, bytes) = files.remove(files.iter().position(|(name, _)| name == format.file_name())?);
         Some(String::from_utf8(bytes).map_err(|error| invalid(&name, error)))
     };
-    let (lines, yaml) = (take_index(IndexFormat::Lines).transpose()?, take_index(IndexFormat::Yaml).transpose()?);
+    let lines = take_index(IndexFormat::Lines).transpose()?;
+    let yaml = take_index(IndexFormat::Yaml).transpose()?;
     let apps: BTreeMap<&str, &str> =
         lines.iter().flat_map(|all| all.lines()).filter_map(|line| line.split_once('=')).collect();
-    let mut entries = yaml.as_deref().map(read_index).transpose()?;
+    let mut entries = yaml.as_deref().map(|text| read_index(text, limits)).transpose()?;
     let mut archive = ConfigArchive::default();
     for (name, bytes) in files {
-        let is_config = |&(group, id): &(&str, &str)| !id.contains('/') && group != "__MACOSX" && id != ".DS_Store";
+        let is_indexed = entries.as_ref().is_some_and(|entries| entries.contains_key(&name));
+        let is_config = |&(group, id): &(&str, &str)| {
+            !id.contains('/') && (is_indexed || (group != "__MACOSX" && id != ".DS_Store"))
+        };
         let Some((group, id)) = name.split_once('/').filter(is_config) else {
             archive.unrecognized.push(name);
             continue;
@@ -172,11 +197,16 @@ pub fn read(bytes: &[u8], namespace: &str, by: &ChangedBy) -> Result<ConfigArchi
             archive.unrecognized.push(format!("Item not found in metadata: {name}"));
             continue;
         }
+        if bytes.is_empty() {
+            archive.unrecognized.push(format!("Item is empty: {name}"));
+            continue;
+        }
         let key = ConfigKey::new(namespace, group, id).map_err(|error| invalid(&name, error))?;
         let mut attributes = ConfigAttributes { format: ConfigFormat::of_file(id), ..ConfigAttributes::default() };
         attributes.app = apps.get(line_key(&key).as_str()).map(|app| CompactString::from(*app));
         if let Some(YamlIndexEntry { app_name, desc, format, .. }) = entry.flatten() {
-            (attributes.app, attributes.description) = (app_name.map(Into::into), desc.map(Into::into));
+            attributes.app = app_name.map(Into::into);
+            attributes.description = desc.map(Into::into);
             attributes.format = format.as_deref().and_then(ConfigFormat::named).unwrap_or(attributes.format);
         }
         let text = String::from_utf8(bytes).map_err(|_| invalid(&name, "it is no text in UTF-8"))?;
@@ -188,9 +218,14 @@ pub fn read(bytes: &[u8], namespace: &str, by: &ChangedBy) -> Result<ConfigArchi
     Ok(archive)
 }
 
-/// The entries of an index, by the names of their files.
-fn read_index(text: &str) -> Result<BTreeMap<String, YamlIndexEntry>, ArchiveError> {
-    let index: YamlIndex = serde_saphyr::from_str(text)
+/// Parses a YAML index into its entries, by file name (`GROUP/dataId`).
+fn read_index(text: &str, limits: ArchiveLimits) -> Result<BTreeMap<String, YamlIndexEntry>, ArchiveError> {
+    let options = if limits == ArchiveLimits::LOCAL {
+        serde_saphyr::options! { budget: None }
+    } else {
+        Default::default()
+    };
+    let index: YamlIndex = serde_saphyr::from_str_with_options(text, options)
         .map_err(|error| invalid(IndexFormat::Yaml.file_name(), error.without_snippet()))?;
     Ok(index.metadata.into_iter().map(|entry| (format!("{}/{}", entry.group, entry.data_id), entry)).collect())
 }

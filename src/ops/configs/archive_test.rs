@@ -2,8 +2,10 @@
 
 use super::*;
 
+const LIMITS: ArchiveLimits = ArchiveLimits { bytes: 4 << 20, ..ArchiveLimits::UPLOAD };
+
 fn parse(bytes: &[u8]) -> Result<ConfigArchive, ArchiveError> {
-    read(bytes, "dev", &ChangedBy::default())
+    read(bytes, "dev", &ChangedBy::default(), LIMITS)
 }
 
 fn zipped(files: &[(&str, &[u8])]) -> Vec<u8> {
@@ -78,17 +80,17 @@ fn bad_names_and_contents_are_refused() {
 fn a_zip_that_unpacks_to_too_much_is_refused() {
     let mut zip = ZipWriter::new(Cursor::new(Vec::new()));
     let mut one = ZipArchive::new(Cursor::new(zipped(&[("g/a", &vec![b' '; 1 << 20])]))).expect("readable");
-    for number in 0..=UNPACKED_BYTES >> 20 {
+    for number in 0..=LIMITS.bytes >> 20 {
         zip.raw_copy_file_rename(one.by_index(0).expect("a file"), format!("g/{number}")).expect("written");
     }
-    assert!(matches!(parse(&zip.finish().expect("written").into_inner()), Err(ArchiveError::TooLarge)));
+    assert!(matches!(parse(&zip.finish().expect("written").into_inner()), Err(ArchiveError::TooLarge(_))));
 }
 
 #[test]
 fn no_file_is_left_out_silently_and_macos_adds_no_config() {
-    let zip = zipped(&[("g/a", b"1"), ("g/b", b"2"), ("g/.DS_Store", b"x"), ("__MACOSX/._g", b"x")]);
+    let zip = zipped(&[("g/a", b"1"), ("g/b", b"2"), ("g/empty", b""), ("g/.DS_Store", b"x"), ("__MACOSX/._g", b"x")]);
     let archive = parse(&zip).expect("readable");
-    assert_eq!((archive.configs.len(), archive.unrecognized.len()), (2, 2));
+    assert_eq!((archive.configs.len(), archive.unrecognized.len()), (2, 3));
     let mut twice = zip.clone();
     (0..zip.len()).filter(|at| zip[*at..].starts_with(b"g/b")).for_each(|at| twice[at + 2] = b'a');
     assert!(matches!(parse(&twice), Err(ArchiveError::Directory)));

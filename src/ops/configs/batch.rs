@@ -1,5 +1,5 @@
-//! Imports, copies and removes several configs. All of them are checked before the first is changed. Each is one proposal, and one
-//! entry in the audit trail.
+//! Imports, copies and removes several configs. All of them are checked before the first is changed. Each is one
+//! proposal, and one entry in the audit trail.
 
 use std::collections::BTreeSet;
 
@@ -22,11 +22,11 @@ pub(crate) const AT_ONCE: usize = 16;
 /// What happens to a config that exists already (Nacos `SameConfigPolicy`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConflictPolicy {
-    /// It stays, and all later ones are skipped. The earlier ones are imported.
+    /// The existing config stays, and the rest of the batch is skipped. Earlier configs of the batch are imported.
     Abort,
-    /// It stays.
+    /// The existing config stays, and the import continues.
     Skip,
-    /// It is replaced.
+    /// The existing config is replaced.
     Overwrite,
 }
 
@@ -74,12 +74,14 @@ pub struct BatchSender {
     pub principal: Principal,
     /// Its program, for the audit trail.
     pub agent: CompactString,
-    /// For the history.
+    /// The author that the history of each changed config records.
     pub by: ChangedBy,
 }
 
 impl Ops {
-    /// Creates configs in a namespace.
+    /// Publishes configs in a namespace, after checking permissions and limits for all of them. `policy` decides about
+    /// configs that exist already. The namespace must exist. The import is not atomic: after
+    /// [`BatchError::Interrupted`], the configs so far stay.
     pub async fn import_configs(
         &self,
         sender: &BatchSender,
@@ -98,7 +100,9 @@ impl Ops {
         if namespace != DEFAULT_NAMESPACE && !self.has_namespace(namespace)? {
             return Err(BatchError::NoNamespace);
         }
-        let (known, mut report, mut new) = (self.all_configs()?, ImportReport::default(), Vec::new());
+        let known = self.all_configs()?;
+        let mut report = ImportReport::default();
+        let mut new = Vec::new();
         for config in configs {
             known.check([&config]).map_err(|error| BatchError::Invalid(format!("{}: {error}", config.key)))?;
             match policy {
@@ -117,7 +121,8 @@ impl Ops {
         Ok(report)
     }
 
-    /// Copies configs into a namespace. Each has its serial number, and its new group and name: empty if they stay.
+    /// Copies configs into a namespace, without their tags. Each entry of `wanted` has the serial number of the source,
+    /// and the group and the `dataId` of the copy. An empty group or `dataId` means that of the source.
     pub async fn clone_configs(
         &self,
         sender: &BatchSender,
@@ -126,9 +131,10 @@ impl Ops {
         policy: ConflictPolicy,
     ) -> Result<ImportReport, BatchError> {
         self.group.catch_up().await?;
-        let (known, mut copies) = (self.all_configs()?, Vec::new());
+        let known = self.all_configs()?;
+        let mut copies = Vec::new();
         for (serial, group, id) in wanted {
-            // Whether it exists is nothing that a sender without the permission may learn.
+            // A forbidden config looks like a missing one, so the sender cannot learn that it exists.
             let source = known.with_serial(serial);
             let source = source.filter(|source| sender.principal.filter(OperationId::GetConfig, &source.key).is_some());
             let source =
@@ -142,10 +148,12 @@ impl Ops {
         self.import_configs(sender, namespace, copies, policy).await
     }
 
-    /// Removes the configs with these serial numbers. Unknown ones are skipped.
+    /// Removes the configs with these serial numbers. Unknown ones are skipped. Removes nothing if the sender lacks the
+    /// permission for one of them.
     pub async fn remove_configs(&self, sender: &BatchSender, serials: &[u64]) -> Result<(), BatchError> {
         self.group.catch_up().await?;
-        let (known, mut operations) = (self.all_configs()?, Vec::new());
+        let known = self.all_configs()?;
+        let mut operations = Vec::new();
         for config in serials.iter().filter_map(|serial| known.with_serial(*serial)) {
             sender.principal.authorize(OperationId::RemoveConfig, &config.key)?;
             operations.push(ConfigOperation::remove(config.key.clone(), "", sender.by.clone()));
@@ -153,13 +161,16 @@ impl Ops {
         self.change_all(sender, operations).await.map(drop)
     }
 
-    /// Returns how many changes were made, and the configs whose precondition failed.
+    /// Proposes the operations to Raft, several at a time. Returns how many were applied, and the configs whose
+    /// precondition failed. Any other error interrupts the batch.
     async fn change_all(
         &self,
         BatchSender { principal, agent, .. }: &BatchSender,
         operations: Vec<ConfigOperation>,
     ) -> Result<(usize, Vec<ConfigKey>), BatchError> {
-        let (all, mut done, mut conflicts) = (operations.len(), 0, Vec::new());
+        let all = operations.len();
+        let mut done = 0;
+        let mut conflicts = Vec::new();
         let propose = |operation| principal.propose(&self.group, Proposal::Config(operation), agent);
         let mut results = stream::iter(operations).map(propose).buffered(AT_ONCE);
         while let Some(result) = results.next().await {
@@ -176,7 +187,7 @@ impl Ops {
 }
 
 impl ImportReport {
-    /// The list for configs that exist already.
+    /// The list in which this policy reports configs that exist already: `failed` or `skipped`.
     fn conflicts(&mut self, policy: ConflictPolicy) -> &mut Vec<ConfigKey> {
         if policy == ConflictPolicy::Abort { &mut self.failed } else { &mut self.skipped }
     }

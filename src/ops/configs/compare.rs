@@ -5,12 +5,14 @@ use imara_diff::{Algorithm, Diff, InternedInput, Token};
 /// Unchanged lines around each change.
 const CONTEXT_LINES: usize = 3;
 
-/// The changed lines with some lines around them. Each begins with `-`, `+` or a space, and one more space.
+/// A line diff of two texts: removed lines begin with `-`, added ones with `+`, and up to three lines of context with a
+/// space, each followed by one more space. Empty if the texts are equal.
 pub fn compare(before: &str, after: &str) -> Vec<String> {
     let input = InternedInput::new(before, after);
     let mut diff = Diff::compute(Algorithm::Myers, &input);
     diff.postprocess_lines(&input);
-    let (mut lines, mut shown) = (Vec::new(), 0);
+    let mut lines = Vec::new();
+    let mut shown = 0;
     let mut add = |sign, tokens: &[Token]| {
         lines.extend(
             tokens.iter().map(|token| format!("{sign} {}", input.interner[*token].trim_end_matches(['\r', '\n']))),
@@ -18,7 +20,8 @@ pub fn compare(before: &str, after: &str) -> Vec<String> {
     };
     let mut hunks = diff.hunks().peekable();
     while let Some(hunk) = hunks.next() {
-        let (start, end) = (hunk.before.start as usize, hunk.before.end as usize);
+        let start = hunk.before.start as usize;
+        let end = hunk.before.end as usize;
         add(' ', &input.before[start.saturating_sub(CONTEXT_LINES).max(shown)..start]);
         add('-', &input.before[start..end]);
         add('+', &input.after[hunk.after.start as usize..hunk.after.end as usize]);

@@ -4,9 +4,8 @@ use std::{cmp::Reverse, collections::BTreeMap};
 
 use compact_str::CompactString;
 use roster_auth::{Authorized, Principal};
-use roster_engine::{acl::OperationId, node::NodeError};
+use roster_engine::{acl::OperationId, node::NodeError, registry::HeldContent};
 use roster_model::{ConfigKey, Recipient};
-use roster_runtime::connection::HeldContent;
 use roster_wire::proto::operator::{ConfigListener, ConfigListenersAnswer, ConfigListenersRequest};
 
 use crate::{Gathered, Ops};
@@ -22,7 +21,8 @@ fn key_of(listener: &ConfigListener) -> ConfigKey {
 /// Leaves out the answered long polls whose clients now poll another node, as they do behind a load balancer.
 fn without_moved(mut all: Vec<(CompactString, ConfigListener)>) -> Vec<(CompactString, ConfigListener)> {
     all.sort_by_key(|(_, one)| Reverse(one.age));
-    let (mut answered, mut others) = (BTreeMap::<_, Vec<(_, ConfigListener)>>::new(), Vec::new());
+    let mut answered = BTreeMap::<_, Vec<(_, ConfigListener)>>::new();
+    let mut others = Vec::new();
     for (node, one) in all {
         let earlier = answered.entry([&one.address, &one.tag, &one.app, &one.agent].map(String::clone)).or_default();
         if one.arrived
@@ -30,13 +30,18 @@ fn without_moved(mut all: Vec<(CompactString, ConfigListener)>) -> Vec<(CompactS
         {
             earlier.swap_remove(moved);
         }
-        if one.answered { earlier } else { &mut others }.push((node, one));
+        if one.answered {
+            earlier.push((node, one));
+        } else {
+            others.push((node, one));
+        }
     }
     others.into_iter().chain(answered.into_values().flatten()).collect()
 }
 
 impl Ops {
-    /// The listeners of a config, each with whether it has the content that this node would give it.
+    /// Gathers the listeners of a config from all nodes, each with whether it has the content that this node would
+    /// serve it.
     pub async fn config_listeners(
         &self,
         key: &Authorized<ConfigKey>,
@@ -53,13 +58,15 @@ impl Ops {
         Ok(Gathered { entries: entries.collect(), silent, down })
     }
 
-    /// What the clients at an address listen to, as far as the principal may read it.
+    /// Gathers from all nodes which configs the clients at an IP address listen to, as far as the principal may read
+    /// these. Nodes that do not respond are silently left out.
     pub async fn listened_configs(&self, principal: &Principal, address: String) -> Vec<ConfigListener> {
         let all = self.gather_listeners(ConfigListenersRequest { address: Some(address), ..Default::default() }).await;
         let may_read = |one: &ConfigListener| principal.filter(OperationId::GetConfig, key_of(one)).is_some();
         all.entries.into_iter().map(|(_, listener)| listener).filter(may_read).collect()
     }
 
+    /// Collects the matching config listeners from all nodes. A node whose answer was truncated counts as silent.
     async fn gather_listeners(&self, request: ConfigListenersRequest) -> Gathered<ConfigListener> {
         let others = self.other_nodes();
         let whole = |answer: ConfigListenersAnswer| (!answer.cut).then_some(answer.listeners);
@@ -70,15 +77,16 @@ impl Ops {
         others.merge(self.local_listeners(request), responses)
     }
 
-    /// The listeners of this node.
+    /// This node's config listeners: those at the request's client address if it has one, otherwise those of its
+    /// config.
     pub(crate) fn local_listeners(&self, request: ConfigListenersRequest) -> Vec<ConfigListener> {
-        let (table, ConfigListenersRequest { namespace, group, data_id, address }) =
-            (self.connections.listeners(), request);
+        let table = self.connections.listeners();
+        let now = self.connections.runtime().clock().tick();
+        let ConfigListenersRequest { namespace, group, data_id, address } = request;
         let all = match address {
-            Some(address) => table.at_address(&address),
-            None => {
-                table.of_config(&ConfigKey { namespace: namespace.into(), group: group.into(), id: data_id.into() })
-            }
+            Some(address) => table.at_address(now, &address),
+            None => table
+                .of_config(now, &ConfigKey { namespace: namespace.into(), group: group.into(), id: data_id.into() }),
         };
         let encoded =
             all.into_iter().map(|HeldContent { client, key, md5, answer_age, arrived, age }| ConfigListener {
@@ -91,9 +99,9 @@ impl Ops {
                 app: client.app.to_string(),
                 md5: md5.into(),
                 answered: answer_age.is_some(),
-                answer_age: answer_age.unwrap_or_default().as_millis() as u64,
+                answer_age: answer_age.unwrap_or_default(),
                 arrived,
-                age: age.as_millis() as u64,
+                age,
             });
         encoded.collect()
     }

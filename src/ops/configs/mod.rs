@@ -1,7 +1,7 @@
 //! Operations on configs, for all APIs.
 //!
-//! `search.rs` finds configs, `batch.rs` imports, copies and removes several, `listeners.rs` asks all nodes who has which content,
-//! and `compare.rs` shows how two contents differ.
+//! `search.rs` finds configs, `batch.rs` imports, copies and removes several, `listeners.rs` asks all nodes who has
+//! which content, and `compare.rs` shows how two contents differ.
 
 pub mod archive;
 pub mod batch;
@@ -39,17 +39,19 @@ pub struct ConfigHistoryEntry {
     pub kind: ChangeKind,
     /// Who made the change, and when.
     pub by: ChangedBy,
-    /// The version that it created. After the first change: the version that it *ended*.
+    /// For an insert, the version that was created. For an update or a delete, the version that the change *ended*.
     pub config: Config,
 }
 
 impl Ops {
-    /// A config, or its gray release with the name `gray`.
+    /// The current version of a config, or of its gray release `gray` unless that is empty. `None` if it does not
+    /// exist. Fails while this node may lack committed data.
     pub fn config(&self, key: &Authorized<ConfigKey>, gray: &str) -> Result<Option<Config>, NodeError> {
         Ok(self.all_configs()?.get(key, gray).cloned())
     }
 
-    /// What a client gets of a config. With a `tag`, only a gray release.
+    /// Returns the version of a config that this client is served: a gray release for it, or the normal content. With a
+    /// `tag`, only a gray release is returned.
     pub fn query_config(
         &self,
         key: &Authorized<ConfigKey>,
@@ -69,7 +71,8 @@ impl Ops {
         Ok(self.all_configs()?.count(namespace))
     }
 
-    /// All versions of a config and of its gray releases, the newest first, each with its end.
+    /// All versions of a config and of its gray releases, the newest first. Each comes with the change that replaced or
+    /// removed it, or with `None` if it is current.
     pub fn versions(&self, key: &Authorized<ConfigKey>) -> Result<Vec<(Config, Option<VersionEnd>)>, NodeError> {
         Ok(self.all_configs()?.versions(key).into_iter().map(|(config, end)| (config.clone(), end.cloned())).collect())
     }
@@ -83,7 +86,8 @@ impl Ops {
                 all.push(ConfigHistoryEntry { revision, kind, by, config: config.clone() });
             }
             if config.serial == config.revision {
-                let (revision, by) = (config.revision, config.changed.clone());
+                let revision = config.revision;
+                let by = config.changed.clone();
                 all.push(ConfigHistoryEntry { revision, kind: ChangeKind::Insert, by, config });
             }
         }
@@ -91,7 +95,8 @@ impl Ops {
         Ok(all)
     }
 
-    /// Does work that grows with the number or the size of configs on another thread, for one caller at a time.
+    /// Runs CPU-heavy `work`, such as a search or an export of configs, on a blocking thread, one job at a time.
+    /// `principal` only serves to queue callers fairly: no permission is checked. Fails if `work` panics.
     pub async fn work_on_configs<T: Send + 'static>(
         &self,
         principal: &Principal,

@@ -9,7 +9,8 @@ use roster_model::{Config, ConfigKey, ParamError, matches_pattern};
 
 use crate::{Ops, OpsError};
 
-/// Which configs of a namespace to find. An empty field matches all. In names, tags and contents `*` stands for any text.
+/// Which configs of a namespace to find. An empty field matches all. In names, tags and contents `*` stands for any
+/// text.
 #[derive(Clone, Debug, Default)]
 pub struct ConfigFilter {
     /// `*` for all.
@@ -38,6 +39,7 @@ impl ConfigFilter {
         Ok(Self { namespace: ConfigKey::new(namespace, "", "any")?.namespace, ..Self::default() })
     }
 
+    /// Whether a config passes all conditions except the namespace and the content, which is costly to search.
     fn matches_attributes(&self, Config { key, attributes, serial, .. }: &Config) -> bool {
         let matches = |pattern: &str, name| pattern.is_empty() || matches_pattern(pattern, name);
         let any = |list: &str, test: &dyn Fn(&str) -> bool| list.is_empty() || list.split(',').map(str::trim).any(test);
@@ -57,14 +59,16 @@ impl ConfigFilter {
 }
 
 impl Ops {
-    /// The number of configs that match and that the principal may read, and those at the positions in `page`, by name.
+    /// Searches the configs that the principal may read. Returns the number of all matches, and those whose index is in
+    /// the range `page`, sorted by namespace, group and `dataId`.
     pub async fn find_configs(
         &self,
         principal: &Principal,
         filter: ConfigFilter,
         page: Range<usize>,
     ) -> Result<(usize, Vec<Config>), OpsError> {
-        let (configs, reader) = (self.all_configs()?, principal.clone());
+        let configs = self.all_configs()?;
+        let reader = principal.clone();
         let search = move || {
             let may_read = |config: &Config| reader.filter(OperationId::GetConfig, &config.key).is_some();
             let matches =

@@ -40,7 +40,7 @@ pub fn check(format: ConfigFormat, text: &str) -> Result<(), SyntaxError> {
     checked.map_err(|((line, column), problem)| SyntaxError { format: format.name(), line, column, problem })
 }
 
-/// The line and the column of a byte.
+/// The line and the column, in characters, of a byte offset in `text`. Both count from 1.
 fn position(text: &str, offset: usize) -> (usize, usize) {
     let before = &text[..text.floor_char_boundary(offset)];
     let line = before.rsplit('\n').next().unwrap_or_default();
@@ -53,25 +53,26 @@ fn problem(error: &impl ToString) -> String {
     text.rsplit_once(" at line ").map_or(text.as_str(), |(problem, _)| problem).to_owned()
 }
 
-/// Spring reads several documents from one config, and refuses a key that is there twice.
+/// Checks YAML syntax as Spring does: a config may have several documents, but no duplicate key.
 fn yaml(text: &str) -> Result<(), Mistake> {
     let options = serde_saphyr::options! { non_finite_float_policy: serde_saphyr::NonFiniteFloatPolicy::PassThrough, ignore_binary_tag_for_string: true, budget: serde_saphyr::budget! { enforce_alias_anchor_ratio: false }, };
     serde_saphyr::from_multiple_with_options::<IgnoredAny>(text, options).map(drop).map_err(|error| {
         let at = error.location().map_or((1, 1), |at| (at.line() as usize, at.column() as usize));
-        // What follows is advice for programmers.
+        // Cut off the parser's advice about its own options, which is useless to the author of a config.
         (at, problem(error.without_snippet()).split(", set Duplicate").next().unwrap_or_default().to_owned())
     })
 }
 
+/// Checks JSON syntax.
 fn json(text: &str) -> Result<(), Mistake> {
     serde_json::from_str::<IgnoredAny>(text).map(drop).map_err(|error| {
-        // Its column counts bytes.
+        // serde_json counts columns in bytes, but people count characters.
         let start: usize = text.split_inclusive('\n').take(error.line().saturating_sub(1)).map(str::len).sum();
         (position(text, start + error.column().saturating_sub(1)), problem(&error))
     })
 }
 
-/// `java.util.Properties` refuses only one thing: `\u` without four hexadecimal digits.
+/// Checks the syntax of Java properties. `java.util.Properties` refuses only `\u` without four hexadecimal digits.
 fn properties(text: &str) -> Result<(), Mistake> {
     for (index, line) in text.lines().enumerate().filter(|(_, line)| !line.trim_start().starts_with(['#', '!'])) {
         let mut rest = line;
@@ -87,11 +88,13 @@ fn properties(text: &str) -> Result<(), Mistake> {
     Ok(())
 }
 
+/// Checks that XML is well-formed, including rules that quick-xml does not enforce, such as a single root element.
 fn xml(text: &str) -> Result<(), Mistake> {
     let mut reader = quick_xml::Reader::from_str(text);
     reader.config_mut().check_comments = true;
     // Where the open elements begin, and how many elements have no parent.
-    let (mut open, mut roots) = (Vec::new(), 0);
+    let mut open = Vec::new();
+    let mut roots = 0;
     // A document type may declare more entities.
     let has_doctype = text.contains("<!DOCTYPE");
     let is_escaped = |part: &str| {
@@ -118,7 +121,9 @@ fn xml(text: &str) -> Result<(), Mistake> {
                 } else if roots > 1 {
                     return mistake(at, &"a document has one root element");
                 }
-                open.extend(matches!(event, Event::Start(_)).then_some(at));
+                if matches!(event, Event::Start(_)) {
+                    open.push(at);
+                }
             }
             Ok(Event::Decl(_)) if at > 0 => return mistake(at, &"nothing may come before <?xml"),
             Ok(Event::End(_)) => drop(open.pop()),

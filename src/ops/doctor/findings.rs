@@ -1,6 +1,6 @@
 //! The diagnostics that one node runs, each with its advice.
 
-use std::{collections::BTreeSet, net::SocketAddr, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use roster_auth::Refusal;
 use roster_bridge::task::{BridgeReport, Direction};
@@ -13,10 +13,12 @@ use roster_engine::{
 use roster_model::{
     Attributes, DEFAULT_GROUP, DEFAULT_NAMESPACE, Language, Millis, Origin, Sdk, ServiceKey, limits, phrase,
 };
+use roster_runtime::{Party, admission::OverloadReport, connection::Connection};
 use roster_wire::peer::MemberState;
 
 use crate::{
     Ops, OpsError,
+    origins::frozen_notice,
     recorder::FlappingInstance,
     search::{SearchIndex, SearchQuery},
 };
@@ -26,16 +28,16 @@ const LEADERLESS: Millis = 10_000;
 /// A certificate should be renewed when it expires within this time.
 const EXPIRES_SOON: Duration = Duration::from_secs(14 * 24 * 60 * 60);
 /// Older refusals and changes say little about today's clients.
-const LATELY: Millis = 3_600_000;
+const RECENT_MILLIS: Millis = 3_600_000;
 /// The most findings of one kind about services and clients.
-const NAMED: usize = 20;
+const MAX_PER_KIND: usize = 20;
 
 /// Something that is wrong.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Finding {
     /// Whether something does not work now. Otherwise it may fail later.
     pub serious: bool,
-    /// A word for programs.
+    /// A stable identifier for scripts, such as `node_down`.
     pub kind: String,
     /// What is wrong.
     pub problem: String,
@@ -56,7 +58,7 @@ impl Finding {
     }
 }
 
-/// A member with a foreign CA, a refused certificate, another secret or another cluster name.
+/// Reports a failed handshake with a member: a foreign CA, a refused certificate, another secret or cluster name.
 fn of_handshake(language: Language, address: &str, why: &str) -> Finding {
     let advice = phrase!(
         language,
@@ -66,6 +68,7 @@ fn of_handshake(language: Language, address: &str, why: &str) -> Finding {
     Finding::new(true, "handshake_refused", format!("{address} {why}"), advice)
 }
 
+/// Reports a problem that the Raft group has detected, and decides whether it is serious.
 fn of_problem(language: Language, problem: &GroupProblem, group: &Status) -> Finding {
     let serious = match problem {
         GroupProblem::Quarantine(_) => false,
@@ -79,7 +82,7 @@ fn of_problem(language: Language, problem: &GroupProblem, group: &Status) -> Fin
     Finding::new(serious, problem.kind(), problem.description(language), problem.advice(language))
 }
 
-/// New certificate files that the node has refused.
+/// Reports renewed certificate files that the node has refused. `users` is `clients` or `nodes`.
 fn of_renewal(language: Language, users: &str, why: &str) -> Finding {
     let problem =
         phrase!(language, "the new certificate for {users} is refused: {why}", "用于 {users} 的新证书被拒绝：{why}");
@@ -91,7 +94,7 @@ fn of_renewal(language: Language, users: &str, why: &str) -> Finding {
     Finding::new(false, "certificate", problem, advice)
 }
 
-/// Members that do not respond, and wrong clocks.
+/// Reports a member that is down or suspect, or whose clock is skewed. `None` if the member is fine.
 fn of_member(language: Language, member: &MemberDetail) -> Option<Finding> {
     let Peer { address, state, skewed, .. } = &member.peer;
     let silence = member.heard.map_or_else(
@@ -136,15 +139,16 @@ fn of_member(language: Language, member: &MemberDetail) -> Option<Finding> {
     })
 }
 
-/// Whether configs, persistent instances and settings can be changed.
+/// Reports that persistent data cannot be changed, because this node is not in the Raft group or the group has no
+/// leader. `None` otherwise, and for a diverged node, which `of_problem` reports.
 fn of_group(language: Language, group: &Status) -> Option<Finding> {
     let Some(member) = &group.member else {
         let advice = match group.part {
             "broken" if group.problems.contains(&GroupProblem::Diverged) => return None,
             "broken" => phrase!(
                 language,
-                "If the disk is full or has failed, repair it and restart the node. Keep the data directory (docs/cluster.md).",
-                "如果磁盘已满或故障，请修复后重启节点。请保留数据目录（docs/cluster.md）。"
+                "If the disk is full or has failed, repair it and restart the node. Keep the data directory (docs/guides/recover.md).",
+                "如果磁盘已满或故障，请修复后重启节点。请保留数据目录（docs/guides/recover.md）。"
             ),
             "removed" => phrase!(
                 language,
@@ -185,10 +189,12 @@ fn of_group(language: Language, group: &Status) -> Option<Finding> {
     })
 }
 
-/// An origin that this node does not hear, or that differs from Roster.
+/// Reports an origin whose import is stale, whose export fails, or whose data differs from Roster's. `None` if the
+/// bridge is fine.
 fn of_bridge(language: Language, report: BridgeReport) -> Option<Finding> {
     let BridgeReport { origin, age, error, difference_count: count, differences, .. } = report;
-    let (seconds, why) = (age / 1_000, error.map(|error| format!(": {error}")).unwrap_or_default());
+    let seconds = age / 1_000;
+    let why = error.map(|error| format!(": {error}")).unwrap_or_default();
     let (kind, problem) = match (report.is_stale, report.direction) {
         (true, Direction::Import) => (
             "origin_stale",
@@ -224,19 +230,46 @@ fn of_bridge(language: Language, report: BridgeReport) -> Option<Finding> {
     Some(Finding::new(report.is_stale, kind, problem, advice))
 }
 
-/// An upgrade that is not finished.
+/// Reports that Nacos keeps outdated exports of Roster's instances until `until`, in milliseconds since 1970.
+fn of_frozen(language: Language, until: Millis) -> Finding {
+    let advice = phrase!(
+        language,
+        "Stop no providers until this ends. Do not disable them in Nacos, because that also hides a provider that returns.",
+        "在此之前不要停止服务提供者。不要在 Nacos 中禁用它们，否则返回的提供者也会被隐藏。"
+    );
+    Finding::new(false, "export_frozen", frozen_notice(language, until), advice)
+}
+
+/// Reports that the callers of `count` services, such as `first`, have failed over to a standby site.
+fn of_failover(language: Language, site: &str, count: usize, first: &str) -> Finding {
+    let problem = phrase!(
+        language,
+        "failover: the callers of {count} services get the site {site} instead of their own, such as those of {first}",
+        "故障转移：{count} 个服务的调用方正在使用站点 {site} 而非本站点，例如 {first}"
+    );
+    let advice = phrase!(
+        language,
+        "Bring back the instances of this site. `roster site status` names the services.",
+        "请恢复本站点的实例。`roster site status` 会列出这些服务。"
+    );
+    Finding::new(false, "failover", problem, advice)
+}
+
+/// Reports an unfinished upgrade: this node supports a newer cluster version than the one in use. `None` otherwise.
 fn of_version(language: Language, member: &MemberStatus) -> Option<Finding> {
-    let (version, (newest, allowed)) = (member.version, member.possible_versions);
-    let (problem, advice) = match allowed > version {
-        true => (
+    let version = member.version;
+    let (newest, allowed) = member.possible_versions;
+    let (problem, advice) = if allowed > version {
+        (
             phrase!(
                 language,
                 "this node is ready for cluster version {allowed}, and the cluster has {version}",
                 "此节点已支持集群版本 {allowed}，而集群版本为 {version}"
             ),
             phrase!(language, "Upgrade the other nodes. All members must run.", "请升级其他节点。所有成员都必须运行。"),
-        ),
-        false => (
+        )
+    } else {
+        (
             phrase!(
                 language,
                 "max_cluster_version holds this node at cluster version {version}",
@@ -247,16 +280,19 @@ fn of_version(language: Language, member: &MemberStatus) -> Option<Finding> {
                 "Remove the setting when you need no rollback any more.",
                 "不再需要回滚时，请删除该设置。"
             ),
-        ),
+        )
     };
     (newest > version).then(|| Finding::new(false, "upgrade_unfinished", problem, advice))
 }
 
-/// A service that clients wait for.
+/// Reports a service that clients subscribe to, but nobody registers. The advice points to a service of the same name
+/// in another group or namespace if there is one, because the clients may have meant that one.
 fn of_awaited(language: Language, service: &Service, views: &Views) -> Finding {
-    let (view, ServiceKey { namespace, group, name }) = (service.view(), &*service.key);
+    let view = service.view();
+    let ServiceKey { namespace, group, name } = &*service.key;
     let example = view.subscriptions().first().map_or_else(String::new, |subscription| {
-        let (ip, app) = (subscription.client.id.host_port().0, &subscription.attributes().app);
+        let ip = subscription.client.id.host_port().0;
+        let app = &subscription.attributes().app;
         if app.is_empty() { ip.to_owned() } else { format!("{ip} ({app})") }
     });
     let problem = phrase!(
@@ -282,23 +318,27 @@ fn of_awaited(language: Language, service: &Service, views: &Views) -> Finding {
     Finding::new(false, "not_registered", problem, advice)
 }
 
-/// The command that tells what happened to a service or to one of its instances. Clients choose these names, so they are quoted.
-fn command(ServiceKey { namespace, group, name }: &ServiceKey, address: &str) -> String {
+/// Builds the `roster explain` command line for a service, or for its instance if `address` is not empty. Clients
+/// choose these names, so they are quoted for the shell.
+fn explain_command(ServiceKey { namespace, group, name }: &ServiceKey, address: &str) -> String {
     let default = |name: &&str| ![DEFAULT_GROUP, DEFAULT_NAMESPACE].contains(name);
     let options =
         [("--group", &**group), ("--namespace", &**namespace)].into_iter().filter(|(_, value)| default(value));
     let words = ["roster", "explain", name, address].into_iter().filter(|word| !word.is_empty());
     let words = words.chain(options.flat_map(|(option, value)| [option, value]));
-    let quoted = words.map(|word| match word.chars().all(|it| it.is_alphanumeric() || "-_.:@/[]".contains(it)) {
-        true => word.to_owned(),
-        false => format!("'{}'", word.replace('\'', r"'\''")),
+    let quoted = words.map(|word| {
+        if word.chars().all(|it| it.is_alphanumeric() || "-_.:@/[]".contains(it)) {
+            word.to_owned()
+        } else {
+            format!("'{}'", word.replace('\'', r"'\''"))
+        }
     });
     quoted.collect::<Vec<_>>().join(" ")
 }
 
-/// Services that have no instance that works, or have subscribers and lost all.
+/// Reports the services whose instances are all uncallable, and the subscribed services that lost all instances.
 fn of_failing(language: Language, search: &SearchIndex, views: &Views) -> Vec<Finding> {
-    let query = SearchQuery { failing: true, size: NAMED, ..SearchQuery::default() };
+    let query = SearchQuery { failing: true, size: MAX_PER_KIND, ..SearchQuery::default() };
     let matters = |key: &ServiceKey| {
         views
             .find(key)
@@ -307,8 +347,9 @@ fn of_failing(language: Language, search: &SearchIndex, views: &Views) -> Vec<Fi
     };
     let found = search.find(&query, matters).unwrap_or_default().found;
     let all = found.into_iter().map(|found| {
-        let (ServiceKey { namespace, group, name }, count) = (&*found.service, found.instances);
-        let command = command(&found.service, "");
+        let ServiceKey { namespace, group, name } = &*found.service;
+        let count = found.instances;
+        let command = explain_command(&found.service, "");
         let lost = phrase!(
             language,
             "{name} in group {group} of namespace {namespace} lost all its instances",
@@ -329,12 +370,15 @@ fn of_failing(language: Language, search: &SearchIndex, views: &Views) -> Vec<Fi
     all.collect()
 }
 
-/// A service whose list its Java clients cannot keep on disk. None if it has no such client.
+/// Reports a service whose name is too long for the disk cache of the Java SDK. The caller has checked the length.
+/// `None` if no Java client subscribes to the service.
 fn of_long_name(language: Language, service: &Service) -> Option<Finding> {
-    let (view, ServiceKey { namespace, group, name }) = (service.view(), &*service.key);
+    let view = service.view();
+    let ServiceKey { namespace, group, name } = &*service.key;
     let subscriptions = view.subscriptions();
     let client = subscriptions.iter().find(|it| it.attributes().sdk() == Sdk::Java)?;
-    let (ip, agent) = (client.client.id.host_port().0, &client.attributes().agent);
+    let ip = client.client.id.host_port().0;
+    let agent = &client.attributes().agent;
     let problem = phrase!(
         language,
         "clients such as {ip} ({agent}) cannot keep the list of {name} in group {group} of namespace {namespace} on disk, because the name is too long",
@@ -348,17 +392,60 @@ fn of_long_name(language: Language, service: &Service) -> Option<Finding> {
     Some(Finding::new(false, "long_name", problem, advice))
 }
 
-/// A client that has never acknowledged a push. `peer` is the address of its connection, which may be that of a proxy.
-fn of_ignored_pushes(language: Language, peer: SocketAddr, client: &Attributes) -> Finding {
-    let Attributes { agent, app, host } = client;
-    let host = if host.is_empty() { peer.ip().to_string() } else { host.to_string() };
-    let program = if app.is_empty() { agent.to_string() } else { format!("{app}, {agent}") };
+/// The host of a client, and its application and SDK as one text. Prefers the host that the client reports, because the
+/// address of its connection may be that of a proxy.
+fn host_and_program(connection: &Connection) -> (String, String) {
+    let Attributes { agent, app, host } = connection.attributes().unwrap_or_default();
+    let host = if host.is_empty() { connection.peer().ip().to_string() } else { host.to_string() };
+    (host, if app.is_empty() { agent.to_string() } else { format!("{app}, {agent}") })
+}
+
+/// Reports that this node has been saturated for a while, and names its heaviest callers.
+fn of_overload(language: Language, report: &OverloadReport, connections: &[Arc<Connection>]) -> Finding {
+    let describe = |(party, share): &(Party, f64)| {
+        let percent = (share * 100.0).round();
+        let caller = match party {
+            Party::User(user) => phrase!(language, "user {user}", "用户 {user}"),
+            Party::Address(source) => source.to_string(),
+            Party::Anonymous(source) if *source != Default::default() => {
+                phrase!(language, "new connections from {source}", "来自 {source} 的新连接")
+            }
+            Party::Anonymous(_) => phrase!(language, "new connections", "新连接"),
+        };
+        let own = connections.iter().filter(|connection| connection.load().party.as_ref() == Some(party));
+        match own.max_by_key(|connection| connection.load().used).map(|heaviest| host_and_program(heaviest)) {
+            Some((host, program)) => phrase!(
+                language,
+                "{caller} with {percent} %, for example from {host} ({program})",
+                "{caller} 占 {percent} %，例如来自 {host}（{program}）"
+            ),
+            None => phrase!(language, "{caller} with {percent} %", "{caller} 占 {percent} %"),
+        }
+    };
+    let millis = report.delay.as_millis();
+    let callers = Vec::from_iter(report.heaviest.iter().map(describe)).join("; ");
+    let problem = phrase!(
+        language,
+        "this node is overloaded, and busy connections wait {millis} ms. Its heaviest callers: {callers}",
+        "此节点过载，繁忙的连接需等待 {millis} 毫秒。负载最高的调用方：{callers}"
+    );
+    let advice = phrase!(
+        language,
+        "Look for a loop of requests in these callers. If their load is normal, give the node more CPU (docs/concepts/overload.md).",
+        "请检查这些调用方是否在循环发送请求。如果负载正常，请为节点增加 CPU（docs/concepts/overload.md）。"
+    );
+    Finding::new(false, "overloaded", problem, advice)
+}
+
+/// Reports a client that has never acknowledged a push.
+fn of_ignored_pushes(language: Language, connection: &Connection) -> Finding {
+    let (host, program) = host_and_program(connection);
     let problem = phrase!(
         language,
         "the client at {host} ({program}) has never acknowledged a push, so it keeps old lists",
         "位于 {host} 的客户端（{program}）从未确认推送，因此仍在使用旧列表"
     );
-    let advice = match client.sdk() {
+    let advice = match Sdk::of(&connection.agent()) {
         Sdk::Go => phrase!(
             language,
             "Upgrade nacos-sdk-go to 2.3.5 or later. Version 2.2.9 drops all pushes, and calls itself v2.2.7.",
@@ -369,9 +456,11 @@ fn of_ignored_pushes(language: Language, peer: SocketAddr, client: &Attributes) 
     Finding::new(true, "pushes_ignored", problem, advice)
 }
 
+/// Reports an instance that disappears and returns again and again.
 fn of_flapping(language: Language, FlappingInstance { service, address }: FlappingInstance) -> Finding {
-    let (ServiceKey { namespace, group, name }, address) = (&*service, address.host_port());
-    let command = command(&service, &address);
+    let ServiceKey { namespace, group, name } = &*service;
+    let address = address.host_port();
+    let command = explain_command(&service, &address);
     Finding::new(
         false,
         "flapping",
@@ -384,11 +473,12 @@ fn of_flapping(language: Language, FlappingInstance { service, address }: Flappi
     )
 }
 
-/// A person has seen the refusal of a click or a command, so that is no problem of the cluster.
+/// Reports requests that were refused for lack of authorization within the last hour. `None` for older refusals, and
+/// for those of a click or a command, because a person has seen that error already.
 fn of_refusal(language: Language, now: Millis, refusal: &Refusal) -> Option<Finding> {
     let Refusal { why, operation, target, from, count, last, .. } = refusal;
     let operation = operation.name();
-    (!refusal.is_interactive && now.saturating_sub(*last) < LATELY).then(|| {
+    (!refusal.is_interactive && now.saturating_sub(*last) < RECENT_MILLIS).then(|| {
         Finding::new(
             false,
             "refused",
@@ -399,13 +489,15 @@ fn of_refusal(language: Language, now: Millis, refusal: &Refusal) -> Option<Find
             ),
             phrase!(
                 language,
-                "Give the client a user with this permission (docs/security.md), or stop it.",
-                "为客户端配置具有此权限的用户（docs/security.md），或停止该客户端。"
+                "Give the client a user with this permission (docs/guides/authentication.md), or stop it.",
+                "为客户端配置具有此权限的用户（docs/guides/authentication.md），或停止该客户端。"
             ),
         )
     })
 }
 
+/// Reports a certificate that has expired or will within [`EXPIRES_SOON`]. Both times count from 1970. `users` is
+/// `clients` or `nodes`. `None` if it is valid for longer.
 fn of_certificate(language: Language, now: Duration, users: &str, expires: Duration) -> Option<Finding> {
     let left = expires.saturating_sub(now);
     (left < EXPIRES_SOON).then(|| {
@@ -429,7 +521,8 @@ fn of_certificate(language: Language, now: Duration, users: &str, expires: Durat
 }
 
 impl Ops {
-    /// What this node finds, the serious things first. `recorded`: also in the events of the last hour.
+    /// Runs all diagnostics of this node, and returns the findings, the serious ones first. With `recorded` it also
+    /// searches the last hour of the flight recorder for flapping instances.
     pub(crate) async fn local_findings(
         self: &Arc<Self>,
         language: Language,
@@ -446,14 +539,22 @@ impl Ops {
         all.extend(
             of_group(language, &group).into_iter().chain(group.member.and_then(|member| of_version(language, &member))),
         );
-        all.extend(self.bridges.reports().into_iter().filter_map(|report| of_bridge(language, report)));
+        let reports = self.bridges.reports();
+        all.extend(reports.iter().filter_map(|report| Some(of_frozen(language, report.frozen_until?))));
+        all.extend(
+            self.local_failovers()
+                .iter()
+                .filter_map(|(site, services)| Some(of_failover(language, site, services.len(), services.first()?))),
+        );
+        all.extend(reports.into_iter().filter_map(|report| of_bridge(language, report)));
         let tick = runtime.clock().tick();
-        let ignoring = self.connections.all().into_iter().filter_map(|connection| {
-            Some(of_ignored_pushes(language, connection.peer(), &connection.ignoring_pushes(tick)?))
-        });
-        all.extend(BTreeSet::from_iter(ignoring).into_iter().take(NAMED));
+        let connections = self.connections.all();
+        all.extend(runtime.admission().overload().map(|report| of_overload(language, &report, &connections)));
+        let ignoring = connections.iter().filter(|connection| connection.ignores_pushes(tick));
+        let ignoring = ignoring.map(|connection| of_ignored_pushes(language, connection));
+        all.extend(BTreeSet::from_iter(ignoring).into_iter().take(MAX_PER_KIND));
         let refusals = self.authorizer.refusals();
-        all.extend(refusals.iter().filter_map(|refusal| of_refusal(language, time, refusal)).take(NAMED));
+        all.extend(refusals.iter().filter_map(|refusal| of_refusal(language, time, refusal)).take(MAX_PER_KIND));
         let now = Duration::from_millis(time);
         let certificates = self.metrics.certificate_expiries();
         all.extend(certificates.iter().filter_map(|(users, expires)| of_certificate(language, now, users, *expires)));
@@ -462,9 +563,9 @@ impl Ops {
             let empty = search.empty().take(limits::FOUND).filter_map(|name| views.find(name));
             awaited.extend(empty.filter(|service| !service.view().subscribers.is_empty()));
             awaited.retain(|service| !search.is_lost(&service.key));
-            let awaited = awaited.iter().take(NAMED).map(|service| of_awaited(language, service, views));
+            let awaited = awaited.iter().take(MAX_PER_KIND).map(|service| of_awaited(language, service, views));
             let long = search.long_names().take(limits::FOUND).filter_map(|name| views.find(name));
-            let long = long.filter_map(|service| of_long_name(language, &service)).take(NAMED);
+            let long = long.filter_map(|service| of_long_name(language, &service)).take(MAX_PER_KIND);
             of_failing(language, search, views).into_iter().chain(awaited).chain(long).collect::<Vec<_>>()
         });
         match of_services.await {
@@ -473,7 +574,7 @@ impl Ops {
             found => all.extend(found?),
         }
         if let Some(recorder) = self.recorder.as_ref().filter(|_| recorded) {
-            let flapping = recorder.flapping(runtime.time().saturating_sub(LATELY), NAMED).await;
+            let flapping = recorder.flapping(runtime.time().saturating_sub(RECENT_MILLIS), MAX_PER_KIND).await;
             // The log of the node says it if the recorder fails.
             all.extend(flapping.unwrap_or_default().into_iter().map(|instance| of_flapping(language, instance)));
         }
@@ -509,7 +610,7 @@ mod tests {
 
     #[test]
     fn names_in_commands_are_quoted() {
-        let of = |group, name, address| command(&ServiceKey::new("", group, name).expect("legal"), address);
+        let of = |group, name, address| explain_command(&ServiceKey::new("", group, name).expect("legal"), address);
         assert_eq!(of("", "orders", "[::1]:80"), "roster explain orders [::1]:80");
         assert_eq!(of("shop", "it's;reboot", ""), r"roster explain 'it'\''s;reboot' --group shop");
     }

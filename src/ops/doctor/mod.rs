@@ -1,6 +1,7 @@
 //! `roster doctor`: what is wrong with the cluster and its clients, and what to do.
 //!
-//! Each node runs the diagnostics in `findings.rs`. This file merges their results, and adds what only a comparison of nodes shows.
+//! Each node runs the diagnostics in `findings.rs`. This file merges their results, and adds what only a comparison of
+//! nodes shows.
 
 mod findings;
 
@@ -8,28 +9,30 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use compact_str::CompactString;
 use roster_engine::registry::StateHash;
-use roster_model::{Language, phrase};
+use roster_model::{Language, Origin, phrase};
 use roster_wire::proto::operator as proto;
 use tokio::time::{Instant, sleep};
 
 pub use self::findings::Finding;
-use crate::{Ops, OpsError, scatter_gather::OtherNodes};
+use crate::{Ops, OpsError, origins::StatusDepth, scatter_gather::OtherNodes};
 
-/// Nodes that still have other lists after this time, and whose lists did not change meanwhile, will not converge by themselves.
+/// Nodes that still have other lists after this time, and whose lists did not change meanwhile, will not converge by
+/// themselves.
 const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(12);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The findings of several nodes.
 pub struct Diagnosis {
-    /// Serious ones and causes first, each with the nodes that have it. These are none if only a comparison of nodes shows it.
+    /// Serious findings and causes first, each with the nodes that reported it. That list is empty for a finding about
+    /// the cluster as a whole.
     pub findings: Vec<(Finding, Vec<CompactString>)>,
     /// Main addresses of the nodes that responded.
     pub nodes: Vec<CompactString>,
 }
 
 impl Ops {
-    /// Examines all nodes, or only this one. Without `recorded`, this node skips the events of the last hour. If nodes have
-    /// different lists, this takes a while, because changes may be in flight.
+    /// Examines all nodes, or only this one. Without `recorded`, this node skips the events of the last hour. If nodes
+    /// have different lists, this takes a while, because changes may be in flight.
     pub async fn diagnose(
         self: &Arc<Self>,
         language: Language,
@@ -39,13 +42,13 @@ impl Ops {
         let others = self.other_nodes();
         let remote = async {
             if local_only {
-                return (Vec::new(), None);
+                return (Vec::new(), None, Vec::new());
             }
             let request = proto::ExamineRequest { language: language.code().to_owned() };
             let findings = others.gather(request, |mut node, request| async move { node.examine(request).await }, Some);
-            tokio::join!(findings, divergence(language, self, &others))
+            tokio::join!(findings, divergence(language, self, &others), blockers(language, self))
         };
-        let (own, (responses, different)) = tokio::join!(self.local_findings(language, recorded), remote);
+        let (own, (responses, different, blockers)) = tokio::join!(self.local_findings(language, recorded), remote);
         let mut nodes = vec![self.cluster().address.clone()];
         nodes.extend(responses.iter().map(|(node, _)| node.clone()));
         let mut modes = BTreeMap::from([(nodes[0].clone(), self.authorizer.mode().to_string())]);
@@ -56,12 +59,19 @@ impl Ops {
                 .map(|(node, one)| (node.clone(), one.auth.clone())),
         );
         let responses = responses.into_iter().map(|(node, response)| (node, decode(response))).collect();
-        let (merged, mut all) = (others.merge(own?, responses), BTreeMap::<Finding, Vec<CompactString>>::new());
+        let merged = others.merge(own?, responses);
+        let mut all = BTreeMap::<Finding, Vec<CompactString>>::new();
         for (node, finding) in merged.entries {
             all.entry(finding).or_default().push(node);
         }
         let silent = merged.silent.iter().filter(|_| !local_only).map(|node| of_silent(language, node));
-        all.extend(silent.chain(different).chain(of_auth_modes(language, &modes)).map(|finding| (finding, Vec::new())));
+        all.extend(
+            silent
+                .chain(different)
+                .chain(blockers)
+                .chain(of_auth_modes(language, &modes))
+                .map(|finding| (finding, Vec::new())),
+        );
         let mut findings = Vec::from_iter(all);
         findings.sort_by_key(|(finding, _)| finding.rank());
         Ok(Diagnosis { findings, nodes })
@@ -73,7 +83,7 @@ fn decode(response: proto::ExamineAnswer) -> Vec<Finding> {
     response.findings.into_iter().map(finding).collect()
 }
 
-/// Whether nodes differ in the setting `auth`. `modes` has it by the address of each node.
+/// Reports that nodes differ in the setting `auth`, or `None` if they agree. `modes` has the value by node address.
 fn of_auth_modes(language: Language, modes: &BTreeMap<CompactString, String>) -> Option<Finding> {
     let all = modes.iter().map(|(node, mode)| format!("{mode} at {node}")).collect::<Vec<_>>().join(", ");
     let problem = phrase!(language, "nodes differ in the setting `auth`: {all}", "节点的 `auth` 设置不一致：{all}");
@@ -85,6 +95,26 @@ fn of_auth_modes(language: Language, modes: &BTreeMap<CompactString, String>) ->
     (modes.values().min() != modes.values().max()).then(|| Finding::new(true, "auth_differs", problem, advice))
 }
 
+/// Reports each blocker that would make a next step of the migration from Nacos refuse.
+async fn blockers(language: Language, ops: &Ops) -> Vec<Finding> {
+    let migration =
+        ops.origin_statuses(StatusDepth::Blockers).await.into_iter().filter(|status| status.name == Origin::NACOS);
+    let advice =
+        phrase!(language, "`roster migrate status` names the cases.", "`roster migrate status` 会列出具体内容。");
+    let summaries = migration.flat_map(|status| status.blockers).map(|blocker| blocker.summary());
+    summaries
+        .map(|summary| {
+            Finding::new(
+                false,
+                "migration_blocker",
+                phrase!(language, "the migration has the blocker {summary}", "迁移存在阻碍：{summary}"),
+                advice.clone(),
+            )
+        })
+        .collect()
+}
+
+/// Reports a node that is not down, but did not respond to the request for its findings.
 fn of_silent(language: Language, node: &str) -> Finding {
     Finding::new(
         true,
@@ -94,21 +124,22 @@ fn of_silent(language: Language, node: &str) -> Finding {
     )
 }
 
-/// Whether nodes have different lists, and these do not change for a while.
+/// Reports nodes whose instance lists differ and stay unchanged for [`CONVERGENCE_TIMEOUT`]. `None` as soon as any
+/// state hash changes, because the difference may then be replication in flight.
 async fn divergence(language: Language, ops: &Ops, others: &OtherNodes) -> Option<Finding> {
     let begin = Instant::now();
-    let before = states(ops, others).await;
+    let before = nodes_by_state_hash(ops, others).await;
     while before.len() > 1 && begin.elapsed() < CONVERGENCE_TIMEOUT {
         sleep(POLL_INTERVAL).await;
-        if states(ops, others).await != before {
+        if nodes_by_state_hash(ops, others).await != before {
             return None;
         }
     }
-    different(language, &before)
+    of_divergence(language, &before)
 }
 
-/// The nodes with each state of all lists.
-async fn states(ops: &Ops, others: &OtherNodes) -> BTreeMap<StateHash, Vec<CompactString>> {
+/// Asks all nodes for the hash of their instance lists, and groups their addresses by hash.
+async fn nodes_by_state_hash(ops: &Ops, others: &OtherNodes) -> BTreeMap<StateHash, Vec<CompactString>> {
     let own = (ops.cluster().address.clone(), ops.state_hash());
     let mut states = BTreeMap::<_, Vec<_>>::new();
     let remote = others.gather(
@@ -119,11 +150,14 @@ async fn states(ops: &Ops, others: &OtherNodes) -> BTreeMap<StateHash, Vec<Compa
     for (node, state) in remote.await.into_iter().chain([own]) {
         states.entry(state).or_default().push(node);
     }
-    states.values_mut().for_each(|nodes| nodes.sort());
+    for nodes in states.values_mut() {
+        nodes.sort();
+    }
     states
 }
 
-fn different(language: Language, states: &BTreeMap<StateHash, Vec<CompactString>>) -> Option<Finding> {
+/// Reports a divergence if the nodes have more than one state hash.
+fn of_divergence(language: Language, states: &BTreeMap<StateHash, Vec<CompactString>>) -> Option<Finding> {
     let groups = states.values().map(|nodes| nodes.join(", ")).collect::<Vec<_>>().join(" | ");
     let problem =
         phrase!(language, "nodes have different lists of instances: {groups}", "节点的实例列表不一致：{groups}");
@@ -142,8 +176,8 @@ mod tests {
     #[test]
     fn nodes_with_different_lists_are_named() {
         let states = [(StateHash(1), vec!["n0".into(), "n2".into()]), (StateHash(2), vec!["n1".into()])];
-        let found = different(Language::English, &states.clone().into()).expect("different");
+        let found = of_divergence(Language::English, &states.clone().into()).expect("different");
         assert_eq!(found.problem, "nodes have different lists of instances: n0, n2 | n1");
-        assert_eq!(different(Language::English, &[states[0].clone()].into()), None);
+        assert_eq!(of_divergence(Language::English, &[states[0].clone()].into()), None);
     }
 }

@@ -1,4 +1,5 @@
-//! Losses of instances: which services they hit, whom that hurts, and what they have in common. `tracker.rs` defines a loss.
+//! Losses of instances: which services they hit, whom that hurts, and what they have in common. `tracker.rs` defines a
+//! loss.
 
 mod tracker;
 #[cfg(test)]
@@ -41,7 +42,9 @@ pub struct ServiceLoss {
     pub loss: Loss,
     /// The callers that the loss may affect.
     pub dependencies: Dependencies,
-    /// Each with the number of instances that it explains.
+    /// The standby site to which the service's callers have failed over, if any.
+    reserve: Option<CompactString>,
+    /// The candidates for a common cause, each with the number of lost instances that it explains.
     causes: Vec<(CommonCause, usize)>,
 }
 
@@ -66,13 +69,14 @@ pub struct LossReport {
 }
 
 impl ServiceLoss {
-    /// The host that explains its last departures.
+    /// The host on which the last lost instances of this service ran, if they all ran on one.
     fn host(&self) -> Option<&CommonCause> {
         self.causes.iter().map(|(cause, _)| cause).find(|cause| matches!(cause, CommonCause::Host(_)))
     }
 }
 
-/// The greater the worse: outages of services with subscribers, any subscribers, and then the shares that were lost.
+/// The sort key of an incident: greater is worse. It compares the outages of subscribed services, then whether anybody
+/// subscribes, then the lost fractions of instances, then the number of subscribers.
 fn severity(services: &[ServiceLoss]) -> impl Ord + use<> {
     let subscribed = || services.iter().filter(|one| one.dependencies.subscribers > 0);
     let shares: usize =
@@ -82,7 +86,8 @@ fn severity(services: &[ServiceLoss]) -> impl Ord + use<> {
     (outages, subscribers > 0, shares, subscribers, Reverse(services[0].loss.service.clone()))
 }
 
-/// What the lost instances of a service have in common: all of them, or the last ones if the service still works.
+/// Finds the node, zone and host that the lost instances of a service share, each with the number of instances that it
+/// explains. While the service has healthy instances, only the last burst of departures must share a node or host.
 fn causes(tracker: &LossTracker, loss: &Loss) -> Vec<(CommonCause, usize)> {
     let shared = |of: fn(&Departure) -> Option<CommonCause>| {
         let last = of(tracker.lost(&loss.service).max_by_key(|one| one.at)?)?;
@@ -97,19 +102,23 @@ fn causes(tracker: &LossTracker, loss: &Loss) -> Vec<(CommonCause, usize)> {
     [node, zone, shared(|one| Some(CommonCause::Host(one.address.ip.clone())))].into_iter().flatten().collect()
 }
 
-/// A zone is only to blame if several hosts failed there, and a service lives on elsewhere.
+/// Whether to blame the zone for these losses: they are not all on one host, and a service lives on elsewhere.
 fn is_zone_failure(services: &[&ServiceLoss]) -> bool {
     let host = services[0].host();
     (host.is_none() || services.iter().any(|one| one.host() != host)) && services.iter().any(|one| one.loss.left > 0)
 }
 
-/// Puts losses together that have a common cause and happened at about the same time.
+/// Groups losses that have a common cause and happened at about the same time. Each other loss is a group of its own.
+/// The worst group comes first.
 fn incidents(all: Vec<ServiceLoss>) -> Vec<LossGroup> {
     let mut by_cause = BTreeMap::<CommonCause, Vec<(Millis, usize)>>::new();
     for (place, one) in all.iter().enumerate() {
-        one.causes.iter().for_each(|(cause, _)| by_cause.entry(cause.clone()).or_default().push((one.loss.at, place)));
+        for (cause, _) in &one.causes {
+            by_cause.entry(cause.clone()).or_default().push((one.loss.at, place));
+        }
     }
-    let (mut single, mut incidents): (Vec<_>, Vec<_>) = (all.into_iter().map(Some).collect(), Vec::new());
+    let mut single: Vec<_> = all.into_iter().map(Some).collect();
+    let mut incidents = Vec::new();
     for (cause, mut members) in by_cause {
         members.retain(|(_, place)| single[*place].is_some());
         members.sort_unstable();
@@ -130,12 +139,15 @@ fn incidents(all: Vec<ServiceLoss>) -> Vec<LossGroup> {
 impl LossReport {
     /// An incident in one sentence.
     pub fn describe(&self, LossGroup { cause, services }: &LossGroup) -> String {
-        let (language, first, count) = (self.names.language, &services[0].loss, services.len());
+        let language = self.names.language;
+        let first = &services[0].loss;
+        let count = services.len();
         let at = services.iter().map(|one| one.loss.at).max().unwrap_or_default();
         let explained = services.iter().flat_map(|one| &one.causes).filter(|(of, _)| Some(of) == cause.as_ref());
         let lost = if cause.is_some() { explained.map(|(_, count)| count).sum() } else { first.lost };
-        let (ago, had, name) =
-            (span(language, self.now.saturating_sub(at).max(1_000)), first.lost + first.left, &first.service.name);
+        let ago = span(language, self.now.saturating_sub(at).max(1_000));
+        let had = first.lost + first.left;
+        let name = &first.service.name;
         let place = cause.as_ref().map(|cause| match cause {
             CommonCause::Host(host) => phrase!(language, "on the host {host}", "在主机 {host} 上"),
             CommonCause::Zone(zone) => phrase!(language, "in the zone {zone}", "在可用区 {zone} 中"),
@@ -159,8 +171,16 @@ impl LossReport {
                 "{name} 于 {ago}前丢失了 {had} 个实例中的 {lost} 个"
             ),
         };
-        let hurt = hurt(language, services);
-        phrase!(language, "{what}; {hurt}", "{what}；{hurt}")
+        let hurt = describe_callers(language, services);
+        let sites: std::collections::BTreeSet<_> = services.iter().filter_map(|one| one.reserve.as_deref()).collect();
+        match Vec::from_iter(sites).join(", ").as_str() {
+            "" => phrase!(language, "{what}; {hurt}", "{what}；{hurt}"),
+            sites => phrase!(
+                language,
+                "{what}; {hurt}; failover to the site {sites}",
+                "{what}；{hurt}；已故障转移到站点 {sites}"
+            ),
+        }
     }
 
     /// When a loss happened, in milliseconds since 1970. `wall` is the time of the clock now.
@@ -169,8 +189,8 @@ impl LossReport {
     }
 }
 
-/// Who calls these services.
-fn hurt(language: Language, services: &[ServiceLoss]) -> String {
+/// A phrase that says who is affected by these losses, such as "3 services call it".
+fn describe_callers(language: Language, services: &[ServiceLoss]) -> String {
     let callers = services.iter().flat_map(|one| &one.dependencies.callers).filter_map(|one| one.service.as_ref());
     let callers = callers.collect::<std::collections::BTreeSet<_>>().len();
     let subscribers: u64 = services.iter().map(|one| one.dependencies.subscribers).sum();
@@ -185,10 +205,14 @@ fn hurt(language: Language, services: &[ServiceLoss]) -> String {
 }
 
 impl Ops {
-    /// The losses of the services that the principal may read.
+    /// Reports which of the services that the principal may read have lost instances, grouped by cause and with their
+    /// callers on all nodes. Old losses count only while the service has subscribers. Fails if the flight recorder is
+    /// off.
     pub async fn losses(self: &Arc<Self>, principal: &Principal, language: Language) -> Result<LossReport, OpsError> {
-        self.unfiltered()?;
-        let (recorder, reader) = (self.recorder.as_ref().ok_or(OpsError::RecorderOff)?, principal.clone());
+        let views = self.unfiltered()?;
+        let reserve = |loss: &Loss| views.find(&loss.service)?.view().standby_site().map(CompactString::from);
+        let recorder = self.recorder.as_ref().ok_or(OpsError::RecorderOff)?;
+        let reader = principal.clone();
         let found = recorder.with_losses(move |tracker, views| {
             let mut all: Vec<Loss> = tracker.losses().filter(|loss| reader.may_read(&loss.service)).collect();
             // Subscribers at other nodes are not known yet.
@@ -199,12 +223,18 @@ impl Ops {
         let keys = all.iter().take(MAX_SERVICES).map(|(_, loss)| ServiceKey::clone(&loss.service)).collect();
         let (dependencies, silent) = self.gather_dependencies(principal, keys, false).await?;
         let all = all.into_iter().zip(dependencies.into_iter().chain(std::iter::repeat_with(Dependencies::default)));
-        let all = all.map(|((causes, loss), dependencies)| ServiceLoss { loss, dependencies, causes });
+        let all = all.map(|((causes, loss), dependencies)| ServiceLoss {
+            reserve: reserve(&loss),
+            loss,
+            dependencies,
+            causes,
+        });
         let incidents = incidents(all.filter(|one| !one.loss.is_old || one.dependencies.subscribers > 0).collect());
         Ok(LossReport { incidents, silent, now: self.connections.runtime().time(), names: self.node_names(language) })
     }
 
-    /// The instances that a service lost, each with the reason. Their times are milliseconds since 1970.
+    /// The lost instances of a service that have ended, each with the reason in words. Those that are merely unhealthy
+    /// are left out. Times are milliseconds since 1970. Empty if the flight recorder is off.
     pub async fn lost_instances(
         &self,
         service: &Authorized<ServiceKey>,
@@ -212,7 +242,8 @@ impl Ops {
     ) -> Result<Vec<(Departure, String)>, OpsError> {
         let (Some(recorder), service) = (&self.recorder, ServiceKey::clone(service)) else { return Ok(Vec::new()) };
         let lost = recorder.with_losses(move |tracker, _| tracker.lost(&service).cloned().collect::<Vec<_>>()).await?;
-        let (runtime, names) = (self.connections.runtime(), self.node_names(language));
+        let runtime = self.connections.runtime();
+        let names = self.node_names(language);
         let ahead = runtime.time().saturating_sub(runtime.clock().now().wall);
         let explained = lost.into_iter().filter_map(|mut one| {
             let why = names.describe_end(one.cause.as_ref()?);
@@ -222,7 +253,7 @@ impl Ops {
         Ok(explained.collect())
     }
 
-    /// A timeline without events, to describe causes.
+    /// An empty timeline that knows the nodes' addresses and the language, which it needs to put causes into words.
     fn node_names(&self, language: Language) -> Timeline {
         let cluster = self.cluster();
         let peers = cluster.peers.iter().filter_map(|peer| Some((peer.id()?, peer.address.clone())));
@@ -231,7 +262,7 @@ impl Ops {
         names
     }
 
-    /// Sets the metric of the services with losses.
+    /// Updates the gauges that count the services with losses. Does nothing if the flight recorder is off.
     pub(crate) async fn publish_losses(&self) {
         let Some(recorder) = &self.recorder else { return };
         let counted = recorder.with_losses(|tracker, views| {

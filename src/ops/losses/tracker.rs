@@ -1,8 +1,9 @@
 //! Finds the services that lost instances, from the events of the flight recorder.
 //!
-//! An instance *departs* when it ends or becomes unhealthy. It is *missing* until the service has as many healthy instances as
-//! before. Missing instances are a *loss* if one of them departed unexpectedly, or if no healthy instance is left. So a rolling
-//! update and a scale-in are no losses. Services without departures have no state here. Times are hybrid times in milliseconds.
+//! An instance *departs* when it ends or becomes unhealthy. It is *missing* until the service has as many healthy
+//! instances as before. Missing instances are a *loss* if one of them departed unexpectedly, or if no healthy instance
+//! is left. So a rolling update and a scale-in are no losses. Services without departures have no state here. Times are
+//! hybrid times in milliseconds.
 
 use std::{
     cmp::Reverse,
@@ -15,7 +16,7 @@ use compact_str::CompactString;
 use roster_engine::registry::{ServiceView, Views};
 use roster_model::{Address, Cause, CloseReason, Event, EventKind, Millis, ServiceKey};
 
-/// An instance that departed unexpectedly is missed for this long.
+/// How long an instance that departed unexpectedly counts as missing.
 pub(crate) const MISSED: Millis = 3_600_000;
 /// The longest time between the start of an instance and the end of the one that it replaces, in either order.
 const ROLLOUT: Millis = 600_000;
@@ -23,7 +24,7 @@ const ROLLOUT: Millis = 600_000;
 const COHORT: Millis = 3_000;
 /// Instances that depart within this time may have one cause.
 const TOGETHER: Millis = 10_000;
-/// The most services and departures together. A service has at most half of them.
+/// Limit for the tracked services and departures together, to bound memory. One service gets at most half.
 const CAPACITY: usize = 10_000;
 
 /// An instance that ended or became unhealthy.
@@ -35,9 +36,9 @@ pub struct Departure {
     pub at: Millis,
     /// Why it ended. None if it is unhealthy.
     pub(crate) cause: Option<Cause>,
-    /// Empty if it is unknown.
+    /// The availability zone of the instance. Empty if it is unknown.
     pub(super) zone: CompactString,
-    /// 0 if it is unknown.
+    /// When the instance was registered. 0 if that is unknown.
     registered: Millis,
     /// Whether it was deregistered, closed its connection, or was drained or disabled before.
     is_orderly: bool,
@@ -53,17 +54,17 @@ pub struct Loss {
     pub lost: usize,
     /// The number of healthy instances that are left.
     pub left: usize,
-    /// Whether clients call none of them. They may be drained or disabled.
+    /// Whether no callable instance is left. Healthy instances may be drained or disabled.
     pub is_outage: bool,
-    /// When the last one departed.
+    /// When the last of the missing instances departed.
     pub(crate) at: Millis,
-    /// Whether it is so old that only its subscribers still make it matter.
+    /// Whether all departures have expired. Such a loss is shown only while the service has subscribers.
     pub(super) is_old: bool,
 }
 
-/// The services that a search would not show as they are.
+/// What the search index needs to know about losses, because the registry does not show them.
 pub(crate) struct LossSummary {
-    /// Those that vanished, and those that lost all instances, each with whether it lost them.
+    /// The services that lost all instances (true), and the other services that vanished from lists (false).
     pub(crate) absent: BTreeMap<Arc<ServiceKey>, bool>,
     /// How many instances each service with a loss has lost.
     pub(crate) lost: BTreeMap<Arc<ServiceKey>, usize>,
@@ -72,15 +73,16 @@ pub(crate) struct LossSummary {
 /// A service that had departures lately.
 #[derive(Debug, Default)]
 struct TrackedService {
-    /// Healthy instances now, and before the departures.
+    /// The number of healthy instances now.
     healthy: usize,
+    /// The number of healthy instances before the departures.
     expected: usize,
     /// Whether clients call one of the healthy instances.
     is_callable: bool,
     missing: Vec<Departure>,
-    /// Further lost instances. There was no room for their departures.
+    /// The number of further lost instances, whose departures were dropped to save memory.
     unnamed: usize,
-    /// One of these departures. It gives the time and the kind of all.
+    /// One of the dropped departures. Its time and kind stand for all that `unnamed` counts.
     sample: Option<Box<Departure>>,
     /// Departures that were not judged yet.
     fresh: Vec<Departure>,
@@ -96,9 +98,9 @@ struct TrackedService {
 pub(crate) struct LossTracker {
     services: HashMap<Arc<ServiceKey>, TrackedService>,
     changed: HashSet<Arc<ServiceKey>>,
-    /// When each one vanished.
+    /// When each service disappeared from the lists of services.
     vanished: BTreeMap<Arc<ServiceKey>, Millis>,
-    /// At least the number of services and departures.
+    /// An upper bound for the number of tracked services and departures.
     size: usize,
     /// Grows when [`LossTracker::summary`] may have changed.
     version: u64,
@@ -107,6 +109,7 @@ pub(crate) struct LossTracker {
 }
 
 impl Departure {
+    /// The departure that an event describes. `None` unless an instance ended or became unhealthy.
     fn of(Event { at, address, kind, .. }: &Event) -> Option<Self> {
         let (cause, zone, registered) = match kind {
             EventKind::Ended { cause, zone, published, .. } => (Some(cause.clone()), zone.clone(), published.millis()),
@@ -130,19 +133,22 @@ impl Departure {
         Some(Self { address: address.clone()?, at: at.millis(), cause, zone, registered, is_orderly, was_healthy })
     }
 
-    /// Instances that were registered later may be its replacements.
+    /// The time that separates this instance's generation from the next. Instances that were registered later may be
+    /// its replacements in a rolling update, so they do not count towards the expected size of the service.
     fn generation_end(&self) -> Millis {
         let lead = (self.at.saturating_sub(self.registered) / 4).min(ROLLOUT);
         (self.at - lead).max(self.registered + COHORT).min(self.at)
     }
 
+    /// Whether the departure is too old to count. An orderly departure expires sooner than an unexpected one.
     fn is_expired(&self, now: Millis) -> bool {
         now.saturating_sub(self.at) >= if self.is_orderly { ROLLOUT } else { MISSED }
     }
 }
 
 impl TrackedService {
-    /// Compares the departures with the service as it is now.
+    /// Decides which departed instances are missing and which have returned or were replaced, by comparing the
+    /// departures with the service as it is now. `view` is `None` if the service is gone.
     fn judge(&mut self, now: Millis, view: Option<&ServiceView>) {
         let healthy: BTreeMap<_, _> =
             view.into_iter().flat_map(ServiceView::healthy).map(|it| (it.0.address(), it)).collect();
@@ -156,7 +162,8 @@ impl TrackedService {
             self.expected = self.expected.max(registered.values().filter(|at| **at <= first).count());
         }
         fresh.retain(|one| !healthy.contains_key(&one.address.parts()));
-        // Each instance has its replacement after its own departure. So older departures stay, and so do unexpected ones.
+        // Each instance has its replacement after its own departure. So older departures stay, and so do unexpected
+        // ones.
         fresh.sort_by_key(|one| (one.is_orderly, Reverse(one.at)));
         let deficit = self.expected.saturating_sub(healthy.len());
         self.missing.truncate(deficit);
@@ -182,21 +189,23 @@ impl TrackedService {
         self.dead_zone = zone.filter(is_dead).cloned();
     }
 
-    /// Keeps at most so many missing and covered departures. The others are only counted.
-    fn trim(&mut self, most: usize) {
-        if self.missing.len() > most {
+    /// Cuts the missing and the covered departures to `limit` each. Dropped losses are still counted in `unnamed`.
+    fn trim(&mut self, limit: usize) {
+        if self.missing.len() > limit {
             let lost = self.lost().count();
             self.missing.sort_by_key(|one| (one.is_orderly, Reverse(one.at)));
-            let sample = self.missing.drain(most..).next();
+            let sample = self.missing.drain(limit..).next();
             if let more @ 1.. = lost.saturating_sub(self.lost().count()) {
-                (self.unnamed, self.sample) = (self.unnamed + more, sample.map(Box::new));
+                self.unnamed += more;
+                self.sample = sample.map(Box::new);
             }
         }
         self.missing.shrink_to_fit();
-        self.covered.truncate(most);
+        self.covered.truncate(limit);
     }
 
-    /// The newest departure of each address that was not missing before.
+    /// Takes the departures that were not judged yet, and returns the newest of each address that was healthy before.
+    /// The departure of an address that is missing already only updates that entry.
     fn take_fresh(&mut self, view: Option<&ServiceView>) -> Vec<Departure> {
         let mut fresh = take(&mut self.fresh);
         fresh.sort_by_key(|one| one.at);
@@ -222,20 +231,25 @@ impl TrackedService {
         newest.into_values().filter(|one| one.was_healthy).collect()
     }
 
-    /// The missing instances that count. A scale-in before a crash is no part of the loss.
+    /// The missing instances that are part of the loss: the unexpected departures, and the orderly ones too if no
+    /// healthy instance is left. A scale-in well before a crash does not count.
     fn lost(&self) -> impl Iterator<Item = &Departure> {
         let crash = self.missing.iter().filter(|one| !one.is_orderly).map(|one| one.at).min().unwrap_or_default();
         self.missing.iter().filter(move |one| !one.is_orderly || (self.healthy == 0 && one.at + TOGETHER > crash))
     }
 
+    /// Sums up what this service has lost. `None` if no missing instance counts as lost.
     fn loss(&self, service: &Arc<ServiceKey>, now: Millis) -> Option<Loss> {
         let sample = self.sample.as_deref().filter(|one| self.unnamed > 0 && (!one.is_orderly || self.healthy == 0));
         let all = || self.lost().chain(sample);
-        let (at, is_old) = (all().map(|one| one.at).max()?, all().all(|one| one.is_expired(now)));
-        let (lost, left) = (self.lost().count() + sample.map_or(0, |_| self.unnamed), self.healthy);
+        let at = all().map(|one| one.at).max()?;
+        let is_old = all().all(|one| one.is_expired(now));
+        let lost = self.lost().count() + sample.map_or(0, |_| self.unnamed);
+        let left = self.healthy;
         Some(Loss { service: service.clone(), lost, left, is_outage: !self.is_callable, at, is_old })
     }
 
+    /// How much of [`CAPACITY`] this service uses: one, and one for each departure that it keeps.
     fn size(&self) -> usize {
         1 + self.missing.len() + self.covered.len()
     }
@@ -262,19 +276,21 @@ impl LossTracker {
         } else if event.kind == EventKind::Listed(false) {
             let at = self.vanished.entry(service.clone()).or_default();
             *at = event.at.millis().max(*at);
-            (self.version, self.size) = (self.version + 1, self.size + 1);
+            self.version += 1;
+            self.size += 1;
         }
         if event.address.is_some() && self.services.contains_key(service) {
             self.changed.insert(service.clone());
         }
     }
 
-    /// Whether so much was noted that it must be judged now.
+    /// Whether so many events were noted that [`LossTracker::judge`] must run now to free memory.
     pub(crate) fn is_full(&self) -> bool {
         self.size > 2 * CAPACITY
     }
 
-    /// Judges the services that changed. Whatever is older than `retention` is forgotten.
+    /// Recomputes the losses of the services with new events. From time to time it also forgets expired departures and
+    /// whatever is older than `retention`, and enforces [`CAPACITY`].
     pub(crate) fn judge(&mut self, now: Millis, retention: Millis, views: &Views) {
         self.now = now;
         for key in take(&mut self.changed) {
@@ -289,10 +305,12 @@ impl LossTracker {
         }
     }
 
+    /// Forgets expired departures. Services that vanished or have no healthy instance are remembered for `retention`.
     fn expire(&mut self, retention: Millis) {
         let now = self.now;
         self.services.retain(|_, tracked| {
-            let (before, is_total) = (tracked.missing.len(), tracked.healthy == 0);
+            let before = tracked.missing.len();
+            let is_total = tracked.healthy == 0;
             let stays = |one: &Departure| !one.is_expired(now) || (is_total && now < one.at + retention);
             tracked.missing.retain(stays);
             tracked.covered.retain(|one| now < one.at + TOGETHER);
@@ -302,11 +320,13 @@ impl LossTracker {
         });
         self.vanished.retain(|_, at| now < *at + retention);
         self.size = self.services.values().map(TrackedService::size).sum();
-        (self.expired_at, self.version) = (now, self.version + 1);
+        self.expired_at = now;
+        self.version += 1;
     }
 
-    /// Makes room. First the details of large losses go. Services stay longest that have a loss and subscribers, and among
-    /// these the namespaces take turns.
+    /// Shrinks the tracker to three quarters of [`CAPACITY`]. It first drops the details of large losses, then whole
+    /// services. Services with a loss and subscribers stay longest. Among equals the namespaces take turns, so that one
+    /// namespace cannot displace the others.
     fn evict(&mut self, views: &Views) {
         if self.vanished.len() > CAPACITY {
             let mut all = Vec::from_iter(take(&mut self.vanished));
@@ -317,7 +337,8 @@ impl LossTracker {
             let mut all = Vec::from_iter(take(&mut self.services));
             let share = (CAPACITY / 2 / all.len()).max(1);
             all.sort_by_key(|(_, tracked)| Reverse(tracked.last_departure));
-            let (mut turns, mut ranked) = (HashMap::<_, usize>::new(), Vec::new());
+            let mut turns = HashMap::<_, usize>::new();
+            let mut ranked = Vec::new();
             for (key, mut tracked) in all {
                 tracked.trim(share);
                 let weight = tracked.loss(&key, self.now).map(|loss| (loss.is_subscribed(views), loss.is_outage));
@@ -336,7 +357,7 @@ impl LossTracker {
         }
     }
 
-    /// All losses, in no order. Old ones are among them.
+    /// The loss of each service that has one, in no order, including losses whose departures have all expired.
     pub(super) fn losses(&self) -> impl Iterator<Item = Loss> {
         self.services.iter().filter_map(|(service, tracked)| tracked.loss(service, self.now))
     }
@@ -356,7 +377,8 @@ impl LossTracker {
         self.services.get(service)?.dead_zone.as_ref()
     }
 
-    /// What a search needs to know. None if nothing has changed since `version`, which is updated.
+    /// The losses and vanished services, for the search index. `None` if nothing has changed since the caller's
+    /// `version`, which is updated.
     pub(crate) fn summary(&self, version: &mut u64, views: &Views) -> Option<LossSummary> {
         if std::mem::replace(version, self.version) == self.version {
             return None;

@@ -75,8 +75,12 @@ impl Fleet {
     /// The cause of each incident, and its number of services.
     fn incidents(&mut self) -> Vec<(Option<CommonCause>, usize)> {
         self.wait(0);
-        let of =
-            |loss: Loss| ServiceLoss { causes: causes(&self.tracker, &loss), loss, dependencies: Default::default() };
+        let of = |loss: Loss| ServiceLoss {
+            causes: causes(&self.tracker, &loss),
+            loss,
+            reserve: None,
+            dependencies: Default::default(),
+        };
         incidents(self.tracker.losses().map(of).collect())
             .into_iter()
             .map(|one| (one.cause, one.services.len()))

@@ -7,7 +7,7 @@ use roster_model::{Address, Cause, CloseReason, Event, EventKind, Millis, Servic
 use crate::recorder::{FlightRecorder, segments::SegmentSnapshot};
 
 /// An instance flaps if it disappeared, or became healthy again, so often within the time that is searched.
-const OFTEN: u32 = 5;
+const FLAPPING_THRESHOLD: u32 = 5;
 
 /// An instance that disappears and returns again and again.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -18,7 +18,8 @@ pub(crate) struct FlappingInstance {
     pub address: Address,
 }
 
-/// Whether this event ends one absence or begins it. Each absence has only one such event.
+/// Whether this event counts as one absence of an instance: it ended without being replaced or moved, or it became
+/// healthy again. Becoming unhealthy does not count, so that no absence is counted twice.
 fn is_absence(kind: &EventKind) -> bool {
     match kind {
         EventKind::Ended { cause, .. } => !matches!(
@@ -31,26 +32,28 @@ fn is_absence(kind: &EventKind) -> bool {
 }
 
 impl FlightRecorder {
-    /// Finds `most` instances that disappeared often since a hybrid time.
-    pub(crate) async fn flapping(self: &Arc<Self>, since: Millis, most: usize) -> io::Result<Vec<FlappingInstance>> {
-        self.search(move |files| files.flapping(since, most)).await
+    /// Finds up to `limit` instances that disappeared often since a hybrid time.
+    pub(crate) async fn flapping(self: &Arc<Self>, since: Millis, limit: usize) -> io::Result<Vec<FlappingInstance>> {
+        self.search(move |files| files.flapping(since, limit)).await
     }
 }
 
 impl SegmentSnapshot {
-    fn flapping(&self, since: Millis, most: usize) -> io::Result<Vec<FlappingInstance>> {
-        // Most instances have few events, so only those of the others are decoded.
+    /// Scans the files for up to `limit` instances with at least [`FLAPPING_THRESHOLD`] absences since a hybrid time.
+    fn flapping(&self, since: Millis, limit: usize) -> io::Result<Vec<FlappingInstance>> {
+        // Decoding is costly. So first count the records by their hashes, to skip the instances with few events.
         let mut events = HashMap::<(u32, u32), u32>::new();
         self.each(since, |record| {
             if let Some(instance) = record.instance() {
                 *events.entry(instance).or_default() += 1;
             }
         })?;
-        events.retain(|_, count| *count >= OFTEN);
+        events.retain(|_, count| *count >= FLAPPING_THRESHOLD);
         if events.is_empty() {
             return Ok(Vec::new());
         }
-        let (mut counts, mut found) = (HashMap::<(Arc<ServiceKey>, Address), u32>::new(), Vec::new());
+        let mut counts = HashMap::<(Arc<ServiceKey>, Address), u32>::new();
+        let mut found = Vec::new();
         self.each(since, |record| {
             let has_many = record.instance().is_some_and(|instance| events.contains_key(&instance));
             let event = if has_many { record.decode() } else { None };
@@ -60,7 +63,7 @@ impl SegmentSnapshot {
             }
             let count = counts.entry((service.clone(), address.clone())).or_default();
             *count += 1;
-            if *count == OFTEN && found.len() < most {
+            if *count == FLAPPING_THRESHOLD && found.len() < limit {
                 found.push(FlappingInstance { service, address });
             }
         })?;
@@ -111,7 +114,7 @@ mod tests {
             add(82, Cause::Client, registered);
             segments.append(at, &block).expect("writes");
         }
-        let flapping = |since, most| segments.files(6).flapping(since, most).expect("reads");
+        let flapping = |since, limit| segments.files(6).flapping(since, limit).expect("reads");
         let ports = |found: Vec<FlappingInstance>| found.iter().map(|one| one.address.port).collect::<Vec<_>>();
         assert_eq!(ports(flapping(0, 9)), [80]);
         assert_eq!(ports(flapping(2, 9)), [80]);

@@ -1,9 +1,9 @@
 //! The flight recorder: persists the events of instances, services and nodes for `roster explain` and `roster doctor`.
 //!
-//! The engine traces events in a few steps (`engine/registry/trace.rs`). Ten times a second at most, the recorder takes these traces,
-//! describes and encodes them, and appends them to a file. It works only when something happened. A reader has the newest traces
-//! written first, and then searches the files, the newest first. So events are not kept in memory, and there is no index.
-//! Each event also goes to the tracker of losses.
+//! The engine traces events in a few steps (`engine/registry/trace.rs`). Ten times a second at most, the recorder takes
+//! these traces, describes and encodes them, and appends them to a file. It works only when something happened. A
+//! reader has the newest traces written first, and then searches the files, the newest first. So events are not kept in
+//! memory, and there is no index. Each event also goes to the tracker of losses.
 
 mod flapping;
 mod record;
@@ -46,7 +46,8 @@ pub struct RecorderSettings {
 /// Which events to read.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EventFilter {
-    /// Only events of this service, and those of nodes. None for all services. Then only events with an address are read.
+    /// Only events of this service, and those of nodes. None for all services. Then only events with an address are
+    /// read.
     pub service: Option<ServiceKey>,
     /// Only events of instances with this IP or host name, and those without an address.
     pub ip: Option<String>,
@@ -54,8 +55,8 @@ pub struct EventFilter {
     pub port: Option<u16>,
     /// Only events from this hybrid time on, in milliseconds.
     pub since: Millis,
-    /// The most events. The newest count.
-    pub most: usize,
+    /// Limit for the number of events. The newest are kept.
+    pub limit: usize,
 }
 
 /// Events that were found.
@@ -98,7 +99,7 @@ impl FlightRecorder {
         Ok(Arc::new(Self { runtime, writer: Mutex::new(writer), losses: Mutex::default(), retention }))
     }
 
-    /// Writes what happens. Never completes.
+    /// Writes the engine's events to disk, in batches of `PAUSE`. Never completes.
     pub async fn run(self: Arc<Self>) {
         loop {
             self.runtime.happened().await;
@@ -107,25 +108,28 @@ impl FlightRecorder {
         }
     }
 
-    /// Writes what happened until now, and then these events, which are about nodes.
+    /// Writes the engine's pending events to disk, followed by `events`, which are about nodes.
     pub async fn note(self: &Arc<Self>, events: Vec<EventKind>) {
         let recorder = self.clone();
         propagate_panic(tokio::task::spawn_blocking(move || recorder.write(events)).await);
     }
 
-    /// Finds events. What happened before the call is among them.
+    /// Returns the recorded events that match the filter, including all that happened before the call.
     pub(crate) async fn read(self: &Arc<Self>, filter: EventFilter) -> io::Result<FoundEvents> {
         self.search(move |files| files.find(&filter)).await
     }
 
-    /// Finds the losses and the vanished services from before the start. To be called when the node has loaded.
+    /// Replays recorded events into the loss tracker, so that losses and vanished services survive a restart. To be
+    /// called when the node has loaded.
     pub async fn recall_losses(self: &Arc<Self>) {
         let recorder = self.clone();
         let recalled = self.search(move |files| {
             let since = recorder.runtime.time().saturating_sub(MISSED);
             let note = |event: Option<Event>| {
                 let mut losses = recorder.losses.lock();
-                event.iter().for_each(|event| losses.note(event));
+                if let Some(event) = &event {
+                    losses.note(event);
+                }
                 if losses.is_full() {
                     recorder.judge(&mut losses);
                 }
@@ -140,7 +144,7 @@ impl FlightRecorder {
         }
     }
 
-    /// Reads the losses on a thread that may take long. What happened before the call is among them.
+    /// Brings the loss tracker up to date and runs `read` on it, on a blocking thread.
     pub(crate) async fn with_losses<T: Send + 'static>(
         self: &Arc<Self>,
         read: impl FnOnce(&LossTracker, &Views) -> T + Send + 'static,
@@ -149,7 +153,7 @@ impl FlightRecorder {
         tokio::task::spawn_blocking(move || recorder.read_losses(read)).await.map_err(|_| OpsError::Search)
     }
 
-    /// Like [`FlightRecorder::with_losses`], on this thread.
+    /// Brings the loss tracker up to date and runs `read` on it. Blocks, because it first writes the pending events.
     pub(crate) fn read_losses<T>(&self, read: impl FnOnce(&LossTracker, &Views) -> T) -> T {
         self.write(Vec::new());
         let mut losses = self.losses.lock();
@@ -157,11 +161,12 @@ impl FlightRecorder {
         read(&losses, tracked_views(&self.runtime))
     }
 
+    /// Lets the tracker recompute its losses against the current registry.
     fn judge(&self, losses: &mut LossTracker) {
         losses.judge(self.runtime.time(), self.retention, tracked_views(&self.runtime));
     }
 
-    /// Searches the files on a thread that may take long.
+    /// Writes the pending events, and then runs `search` on a snapshot of the files, on a blocking thread.
     async fn search<T: Send + 'static>(
         self: &Arc<Self>,
         search: impl FnOnce(SegmentSnapshot) -> io::Result<T> + Send + 'static,
@@ -176,6 +181,8 @@ impl FlightRecorder {
         .await?
     }
 
+    /// Takes the engine's pending events, passes them to the loss tracker, and appends them and `events` to the newest
+    /// file. If events were dropped, it records their number, so that readers know of the gap. Blocks.
     fn write(&self, events: Vec<EventKind>) {
         let mut writer = self.writer.lock();
         let mut taken = std::mem::take(&mut writer.taken);
@@ -210,7 +217,8 @@ impl FlightRecorder {
 }
 
 impl EventWriter {
-    /// Writes the block, and begins a new one. Returns false if that failed.
+    /// Writes the buffered block of events to disk, and clears it. If that fails, the events are dropped and counted as
+    /// lost, and the result is false.
     fn append(&mut self, now: Millis) -> bool {
         let written = self.segments.append(now, &self.block);
         if let Err(error) = &written {

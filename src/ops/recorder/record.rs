@@ -1,9 +1,9 @@
 //! Events in the files of the flight recorder.
 //!
-//! A block has compressed records. It begins with their length and their CRC-32, 4 bytes each. So a reader notices a block that
-//! was not written completely. Each record begins with its length and the hashes of the names of its service and of
-//! its IP, 4 bytes each, or zero without one. So a reader decodes only a few of all events. After that comes the event in
-//! MessagePack. Numbers are big endian.
+//! A block has compressed records. It begins with their length and their CRC-32, 4 bytes each. So a reader notices a
+//! block that was not written completely. Each record begins with its length and the hashes of the names of its service
+//! and of its IP, 4 bytes each, or zero without one. So a reader decodes only a few of all events. After that comes the
+//! event in MessagePack. Numbers are big endian.
 
 use bytes::Buf;
 use roster_model::Event;
@@ -50,7 +50,7 @@ impl EventBlock {
         self.bytes.len()
     }
 
-    /// The whole block, as it is written.
+    /// Returns the block as it is stored: length, CRC-32 and compressed records.
     pub(super) fn finish(&self) -> Vec<u8> {
         let records = compress(&self.bytes);
         [&(records.len() as u32).to_be_bytes()[..], &crc32fast::hash(&records).to_be_bytes(), &records].concat()
@@ -63,7 +63,7 @@ impl EventBlock {
     }
 }
 
-/// Never zero.
+/// Hashes a service name or an IP for the header of a record. Never zero, because zero means "none".
 fn hash(text: &str) -> u32 {
     (xxh3_64(text.as_bytes()) as u32).max(1)
 }
@@ -77,12 +77,13 @@ pub(super) struct EventRecord<'a> {
 }
 
 impl EventRecord<'_> {
-    /// None if a newer version wrote an event that this one does not know.
+    /// Decodes the event. `None` if a newer release wrote an event that this one does not know.
     pub(super) fn decode(&self) -> Option<Event> {
         decode(self.event).ok()
     }
 
-    /// Nearly identifies the service and the IP of an instance. None if the event is about no instance.
+    /// The hashes of the service name and the IP, to group records by instance without decoding them. Different
+    /// instances may collide. `None` if the event is about no instance.
     pub(super) fn instance(&self) -> Option<(u32, u32)> {
         (self.ip != 0).then_some((self.service, self.ip))
     }
@@ -91,7 +92,8 @@ impl EventRecord<'_> {
 /// The decompressed blocks of a file, the newest first. The first incomplete or damaged block ends the file.
 pub(super) fn blocks(mut bytes: &[u8]) -> impl Iterator<Item = Vec<u8>> {
     let blocks = std::iter::from_fn(move || {
-        let (length, crc) = (bytes.try_get_u32().ok()?, bytes.try_get_u32().ok()?);
+        let length = bytes.try_get_u32().ok()?;
+        let crc = bytes.try_get_u32().ok()?;
         let (block, rest) = bytes.split_at_checked(length as usize)?;
         bytes = rest;
         (crc32fast::hash(block) == crc).then_some(block)
@@ -129,6 +131,7 @@ pub(super) fn newest<'a>(bytes: &'a [u8], filter: &'a EventFilter) -> impl Itera
 }
 
 impl EventFilter {
+    /// Whether an event passes the filter. An event without a service or an address passes the conditions on them.
     fn matches(&self, event: &Event) -> bool {
         let is_of_service = match (&self.service, &event.service) {
             (Some(wanted), Some(service)) => **service == *wanted,

@@ -1,8 +1,8 @@
 //! The segment files of the flight recorder.
 //!
-//! Each has the events of some time, and its name is the hybrid time of its first event in milliseconds. When all files together
-//! are too large, or too old, the oldest is removed. A node never appends to a file of an earlier run, which may end with an
-//! incomplete block.
+//! Each has the events of some time, and its name is the hybrid time of its first event in milliseconds. When all files
+//! together are too large, or too old, the oldest is removed. A node never appends to a file of an earlier run, which
+//! may end with an incomplete block.
 
 use std::{
     collections::VecDeque,
@@ -35,7 +35,7 @@ pub(super) struct Segments {
     dir: PathBuf,
     settings: RecorderSettings,
     all: VecDeque<Segment>,
-    /// The newest one, if it was begun in this run.
+    /// The newest file, if this process created it.
     open: Option<File>,
     /// Where two blocks of the open file begin: the tail, and the next tail.
     tails: [u64; 2],
@@ -70,7 +70,8 @@ impl Segments {
         Ok(Self { dir, settings, all: all.into(), open: None, tails: [0; 2] })
     }
 
-    /// Writes a block. `now` is the hybrid time.
+    /// Appends a block to the newest file, or to a new one if that is full, and removes old files. `now` is the hybrid
+    /// time.
     pub(super) fn append(&mut self, now: Millis, block: &EventBlock) -> io::Result<()> {
         let bytes = block.finish();
         let full = (self.settings.bytes / FILES).max(1);
@@ -90,6 +91,7 @@ impl Segments {
         written.and(self.remove_old(now))
     }
 
+    /// Creates the next segment file, named by `now`, or by a later time if needed to keep the names in order.
     fn begin(&mut self, now: Millis) -> io::Result<File> {
         let begins = self.all.back().map_or(now, |last| now.max(last.begins + 1));
         let file = File::create_new(path(&self.dir, begins))?;
@@ -98,10 +100,12 @@ impl Segments {
         Ok(file)
     }
 
+    /// Deletes the oldest files while they exceed the retention by age or total size. The newest file always stays.
     fn remove_old(&mut self, now: Millis) -> io::Result<()> {
         let oldest = self.oldest(now);
         while let [first, second, ..] = self.all.make_contiguous() {
-            let (begins, ends) = (first.begins, second.begins);
+            let begins = first.begins;
+            let ends = second.begins;
             if ends >= oldest && self.all.iter().map(|segment| segment.bytes).sum::<u64>() <= self.settings.bytes {
                 break;
             }
@@ -111,6 +115,7 @@ impl Segments {
         Ok(())
     }
 
+    /// The time of the oldest event that is still within the retention.
     fn oldest(&self, now: Millis) -> Millis {
         now.saturating_sub(self.settings.age.as_millis() as Millis)
     }
@@ -123,14 +128,15 @@ impl Segments {
 }
 
 impl SegmentSnapshot {
-    /// Reads one file at a time, the newest first, until there are enough events.
+    /// Returns the newest events that match the filter, the oldest first. Stops reading files at the filter's limit.
     pub(super) fn find(&self, filter: &EventFilter) -> io::Result<FoundEvents> {
         let filter = EventFilter { since: filter.since.max(self.oldest), ..filter.clone() };
         let begins = self.begins.front().copied().unwrap_or_default().max(self.oldest);
-        let (mut events, mut is_cut) = (VecDeque::new(), false);
+        let mut events = VecDeque::new();
+        let mut is_cut = false;
         self.read_back(filter.since, |bytes| {
             for event in newest(bytes, &filter) {
-                is_cut = events.len() == filter.most;
+                is_cut = events.len() == filter.limit;
                 if is_cut {
                     break;
                 }
@@ -144,7 +150,9 @@ impl SegmentSnapshot {
     /// Passes on all events since a hybrid time, and some that are older, in no particular order.
     pub(super) fn each(&self, since: Millis, mut found: impl FnMut(EventRecord<'_>)) -> io::Result<()> {
         self.read_back(since.max(self.oldest), |bytes| {
-            records(bytes).for_each(&mut found);
+            for record in records(bytes) {
+                found(record);
+            }
             true
         })
     }
@@ -158,7 +166,8 @@ impl SegmentSnapshot {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => break,
                 Err(error) => return Err(error),
             };
-            let (tail, length) = (if age == 0 { self.tail } else { 0 }, file.metadata()?.len());
+            let tail = if age == 0 { self.tail } else { 0 };
+            let length = file.metadata()?.len();
             for (start, end) in [(tail, length), (0, tail)] {
                 let mut bytes = vec![0; end.saturating_sub(start) as usize];
                 file.read_exact_at(&mut bytes, start)?;
@@ -190,8 +199,8 @@ mod tests {
         segments.append(at, &block).expect("writes");
     }
 
-    fn times(segments: &Segments, now: Millis, most: usize) -> (Vec<Millis>, bool) {
-        let found = segments.files(now).find(&EventFilter { most, ..EventFilter::default() }).expect("reads");
+    fn times(segments: &Segments, now: Millis, limit: usize) -> (Vec<Millis>, bool) {
+        let found = segments.files(now).find(&EventFilter { limit, ..EventFilter::default() }).expect("reads");
         (found.events.iter().map(|event| event.at.millis()).collect(), found.is_cut)
     }
 

@@ -30,8 +30,9 @@ pub(crate) struct SearchCache {
 type ErasedSearch = Box<dyn FnOnce(&SearchIndex, &Views) -> Box<dyn Any + Send> + Send>;
 
 impl Ops {
-    /// Updates the index and runs a search, on a thread that may block. The first search reads all services, and the first one for
-    /// words reads them again. The search must leave out what the principal may not read.
+    /// Brings the search index up to date and calls `run` with it, on a blocking thread, one search at a time.
+    /// `for_words` asks for an index that finds words, which is slower to build than one for lists and totals.
+    /// `principal` only serves to queue callers fairly: `run` must leave out what it may not read.
     pub async fn with_index<T: Send + 'static>(
         self: &Arc<Self>,
         principal: &Principal,
@@ -42,6 +43,8 @@ impl Ops {
         Ok(*result.await?.downcast().expect("the type that `run` returns"))
     }
 
+    /// Waits for the caller's turn, updates or builds the index, and runs the search on a blocking thread. Restarts the
+    /// timer that drops an unused index. This is the non-generic part of [`Ops::with_index`].
     async fn run_search(
         self: &Arc<Self>,
         principal: &Principal,
@@ -50,14 +53,16 @@ impl Ops {
     ) -> Result<Box<dyn Any + Send>, OpsError> {
         let turn = self.search.queue.turn(principal.party()).await;
         let idle = self.search.idle.lock().take().filter(|search| search.has_terms || !for_words);
-        let (ops, mut search) = (self.clone(), idle.unwrap_or_else(|| SearchIndex::new(for_words)));
+        let ops = self.clone();
+        let mut search = idle.unwrap_or_else(|| SearchIndex::new(for_words));
         // The turn lasts as long as the work, even if nobody waits for the result any more.
         let result = spawn_blocking(move || {
-            let (_turn, views) = (turn, ops.unfiltered()?);
+            let _turn = turn;
+            let views = ops.unfiltered()?;
             search.follow(views);
-            ops.recorder
-                .iter()
-                .for_each(|recorder| recorder.read_losses(|losses, views| search.follow_losses(losses, views)));
+            if let Some(recorder) = &ops.recorder {
+                recorder.read_losses(|losses, views| search.follow_losses(losses, views));
+            }
             let result = run(&search, views);
             *ops.search.idle.lock() = Some(search);
             Ok(result)

@@ -43,6 +43,7 @@ impl fmt::Display for IndexEntry {
 }
 
 impl IndexEntry {
+    /// Parses a page cursor, which is an entry as `Display` writes it. `None` if it is malformed.
     pub(super) fn parse(text: &str) -> Option<Self> {
         let parts: Vec<&str> = text.split(SEPARATOR).collect();
         let &[term, namespace, group, name] = parts.as_slice() else { return None };
@@ -50,10 +51,12 @@ impl IndexEntry {
         Some(Self { term: term.into(), service: Arc::new(service) })
     }
 
+    /// The sort key: namespace, term and service.
     fn parts(&self) -> (&str, &str, &ServiceKey) {
         (&self.service.namespace, &self.term, &self.service)
     }
 
+    /// The smallest possible entry with this namespace and term, as the start of a range.
     fn first(namespace: &str, term: &str) -> Self {
         let service = ServiceKey { namespace: namespace.into(), ..ServiceKey::default() };
         Self { term: term.into(), service: Arc::new(service) }
@@ -81,7 +84,7 @@ struct IndexedService {
 /// All services with their terms.
 #[derive(Debug, Default)]
 pub(super) struct TermIndex {
-    /// Whether services are found by their terms. Most of the work is for these.
+    /// Whether terms are indexed, which is most of the work. Lists and totals do not need them.
     has_terms: bool,
     services: BTreeMap<Arc<ServiceKey>, IndexedService>,
     places: BTreeSet<IndexEntry>,
@@ -115,14 +118,19 @@ impl TermIndex {
         }
     }
 
-    /// Makes this an index of exactly these services, without instances. Each has whether it is failing.
+    /// Makes this an index of exactly these services, without instances. The map says whether each is failing.
     pub(super) fn replace(&mut self, all: &BTreeMap<Arc<ServiceKey>, bool>) {
         let stale = self.services.keys().filter(|service| all.get(*service) != Some(&self.is_failing(service)));
-        stale.cloned().collect::<Vec<_>>().iter().for_each(|service| self.remove(service));
+        let stale: Vec<_> = stale.cloned().collect();
+        for service in &stale {
+            self.remove(service);
+        }
         for (service, is_failing) in all {
             if !self.has(service) {
                 self.add(service);
-                self.failing.extend(is_failing.then(|| service.clone()));
+                if *is_failing {
+                    self.failing.insert(service.clone());
+                }
                 self.totals.entry(service.namespace.clone()).or_default().failing += usize::from(*is_failing);
             }
         }
@@ -151,18 +159,21 @@ impl TermIndex {
         }
     }
 
-    /// Replaces what is known of an instance. None if it is gone. The service may be new.
+    /// Updates the terms and counts for the instance at an address. `None` removes the instance. Adds the service if it
+    /// is new.
     pub(super) fn set(&mut self, service: &Arc<ServiceKey>, address: Address, instance: Option<&Instance>) {
         if !self.services.contains_key(service) {
             self.add(service);
         }
         let known = self.services.get_mut(service).expect("added above");
         let before = known.instances.remove(&address);
-        let (had, was_failing) = (before.is_some(), self.failing.contains(service));
+        let had = before.is_some();
+        let was_failing = self.failing.contains(service);
         let before = before.unwrap_or_default();
         let new = instance.filter(|_| self.has_terms);
         let new = new.map_or_else(Vec::new, |instance| terms::of_instance(&address, instance));
-        let (healthy, callable) = (instance.is_some_and(|it| it.healthy), instance.is_some_and(Instance::is_callable));
+        let healthy = instance.is_some_and(|it| it.healthy);
+        let callable = instance.is_some_and(Instance::is_callable);
         let texts = self.replace_terms(service, &before.texts, new);
         let known = self.services.get_mut(service).expect("added above");
         if instance.is_some() {
@@ -188,7 +199,8 @@ impl TermIndex {
         totals.failing = totals.failing + usize::from(is_failing) - usize::from(was_failing);
     }
 
-    /// Replaces some terms of a service. Equal terms are in memory once.
+    /// Replaces the terms `before` of a service by `now`, and returns the new terms as shared strings. Terms are
+    /// reference-counted, because several instances may have the same one.
     fn replace_terms(&mut self, service: &Arc<ServiceKey>, before: &[Arc<str>], now: Vec<String>) -> Box<[Arc<str>]> {
         let terms = &mut self.services.get_mut(service).expect("a known service").terms;
         let mut kept = Vec::with_capacity(now.len());
@@ -212,7 +224,8 @@ impl TermIndex {
         kept.into()
     }
 
-    /// What may match, in the order of pages. Without a word that is all services, or those that fail.
+    /// The candidates for a query after the cursor, in page order: the entries whose term begins with `word`. Without a
+    /// word they are all services, or only the failing or unhealthy ones if the query says so.
     pub(super) fn entries<'a>(
         &'a self,
         query: &'a SearchQuery,
@@ -223,8 +236,8 @@ impl TermIndex {
         let namespaces = self.totals.range(first.unwrap_or_default()..).map(|(namespace, _)| namespace);
         let namespaces = namespaces.take_while(|it| query.namespace.as_ref().is_none_or(|wanted| *it == wanted));
         namespaces.filter(|it| !query.skipped.contains(*it)).flat_map(move |namespace| {
-            let (from, start) =
-                (after.clone().filter(|it| it.service.namespace == *namespace), word.map_or("", |it| it));
+            let from = after.clone().filter(|it| it.service.namespace == *namespace);
+            let start = word.map_or("", |it| it);
             let from = from.map_or_else(|| Bound::Included(IndexEntry::first(namespace, start)), Bound::Excluded);
             let services = (from.clone().map(|from| from.service), Bound::Unbounded);
             let entry = |service: &Arc<ServiceKey>| IndexEntry { term: "".into(), service: service.clone() };
@@ -242,7 +255,7 @@ impl TermIndex {
         self.totals.keys()
     }
 
-    /// The first term of a service that begins like this.
+    /// The alphabetically first term of a service that begins with `word`.
     pub(super) fn first_like(&self, service: &Arc<ServiceKey>, word: &str) -> Option<&Arc<str>> {
         let (term, _) =
             self.services.get(service)?.terms.range::<str, _>((Bound::Included(word), Bound::Unbounded)).next()?;
@@ -263,6 +276,8 @@ impl TermIndex {
         all.filter(|(_, instance)| !instance.healthy).map(|(address, _)| address)
     }
 
+    /// Builds the search hit for an entry, with the service's instance counts. The caller fills in `lost` and
+    /// `unhealthy`.
     pub(super) fn found(&self, place: &IndexEntry) -> SearchHit {
         let known = self.services.get(&place.service);
         SearchHit {
@@ -278,6 +293,7 @@ impl TermIndex {
         }
     }
 
+    /// Sums up the numbers of the namespaces that `is_wanted` selects.
     pub(super) fn totals(&self, is_wanted: &dyn Fn(&str) -> bool) -> ServiceTotals {
         let all = self.totals.iter().filter(|(name, _)| is_wanted(name));
         all.fold(ServiceTotals::default(), |sum, (_, one)| ServiceTotals {

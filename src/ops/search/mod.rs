@@ -1,7 +1,7 @@
 //! Finds services by a part of their name, by the address of an instance, or by its metadata.
 //!
-//! Only people search, so a registration should not pay for it. A [`SearchIndex`] is a watcher of all services, with an index of its own. It reads
-//! what changed when somebody searches, and can be dropped at any time.
+//! Only people search, so a registration should not pay for it. A [`SearchIndex`] is a watcher of all services, with an
+//! index of its own. It reads what changed when somebody searches, and can be dropped at any time.
 
 mod cache;
 mod index;
@@ -35,8 +35,9 @@ pub struct SearchQuery {
     pub namespace: Option<CompactString>,
     /// Namespaces that are not looked at.
     pub skipped: BTreeSet<CompactString>,
-    /// Words. A service matches if one of its terms begins with each word. Its terms are the words in its name and group, the
-    /// addresses `ip:port`, and the metadata: each pair `key=value`, and each value. Without words all services match.
+    /// Words. A service matches if one of its terms begins with each word. Its terms are the words in its name and
+    /// group, the addresses `ip:port`, and the metadata: each pair `key=value`, and each value. Without words all
+    /// services match.
     pub text: String,
     /// Whether to find only failing services: clients call none of their instances, or they lost all of them.
     pub failing: bool,
@@ -67,7 +68,8 @@ pub struct SearchHit {
     pub lost: usize,
     /// Some of its unhealthy instances, if the query asks for such services.
     pub unhealthy: Vec<Address>,
-    /// What matches the longest word, in lower case: a part of the name, an address, or a pair of the metadata. None without words.
+    /// What matches the longest word, in lower case: a part of the name, an address, or a pair of the metadata. None
+    /// without words.
     pub matching: Option<String>,
 }
 
@@ -76,8 +78,8 @@ pub struct SearchHit {
 pub struct SearchPage {
     /// Services that begin like the words come first. Without words they are ordered by name.
     pub found: Vec<SearchHit>,
-    /// Where the next page begins. None if this is the last one. A page may be short or empty although there is a next one,
-    /// because one request looks at a limited number of entries.
+    /// Where the next page begins. None if this is the last one. A page may be short or empty although there is a next
+    /// one, because one request looks at a limited number of entries.
     pub next: Option<String>,
 }
 
@@ -102,7 +104,7 @@ pub struct CursorError;
 /// An index of all services.
 #[derive(Debug)]
 pub struct SearchIndex {
-    /// Whether it finds services by words. Without them it is there much sooner, for lists and totals.
+    /// Whether the index finds services by words. An index only for lists and totals is much faster to build.
     pub has_terms: bool,
     watcher: Watcher,
     index: TermIndex,
@@ -117,11 +119,12 @@ impl SearchIndex {
     /// An empty index.
     pub(crate) fn new(has_terms: bool) -> Self {
         let everything = WatchScope::parse("*", "*", "*").expect("legal names");
-        let [index, absent] = [(); 2].map(|()| TermIndex::new(has_terms));
+        let index = TermIndex::new(has_terms);
+        let absent = TermIndex::new(has_terms);
         Self { has_terms, watcher: Watcher::new(everything), index, absent, lost: BTreeMap::new(), losses_version: 0 }
     }
 
-    /// Reads which services vanished or lost all instances.
+    /// Copies from the tracker which services vanished or lost instances, if that has changed since the last call.
     fn follow_losses(&mut self, tracker: &LossTracker, views: &Views) {
         if let Some(summary) = tracker.summary(&mut self.losses_version, views) {
             self.absent.replace(&summary.absent);
@@ -134,7 +137,8 @@ impl SearchIndex {
         self.absent.is_failing(service)
     }
 
-    /// What may match, in the order of pages. Vanished services are only found by words, or if they are failing.
+    /// Merges the candidates among listed and absent services, in page order and without duplicates. Absent services
+    /// are included only in searches for words or for failing services.
     fn entries<'a>(
         &'a self,
         query: &'a SearchQuery,
@@ -142,8 +146,8 @@ impl SearchIndex {
         after: Option<IndexEntry>,
     ) -> impl Iterator<Item = IndexEntry> {
         let absent = (word.is_some() || query.failing).then(|| self.absent.entries(query, word, after.clone()));
-        let (mut listed, mut absent) =
-            (self.index.entries(query, word, after).peekable(), absent.into_iter().flatten().peekable());
+        let mut listed = self.index.entries(query, word, after).peekable();
+        let mut absent = absent.into_iter().flatten().peekable();
         std::iter::from_fn(move || {
             let next = listed.peek().into_iter().chain(absent.peek()).min()?.clone();
             listed.next_if_eq(&next);
@@ -152,18 +156,21 @@ impl SearchIndex {
         })
     }
 
-    /// Reads what changed since the last time. The first time that is everything.
+    /// Applies the registry's changes since the last call to the index. The first call reads all services.
     pub(crate) fn follow(&mut self, views: &Views) {
         loop {
             let WatchUpdate { events, state } = self.watcher.next(views);
             let is_all = events.is_empty() || state.is_some();
-            events.into_iter().for_each(|event| self.apply(event));
+            for event in events {
+                self.apply(event);
+            }
             if is_all {
                 return;
             }
         }
     }
 
+    /// Updates the index with one change of the registry.
     fn apply(&mut self, event: WatchEvent) {
         match event {
             WatchEvent::Reset => self.index = TermIndex::new(self.has_terms),
@@ -184,7 +191,7 @@ impl SearchIndex {
         }
     }
 
-    /// Finds services that `may_read` allows.
+    /// Returns one page of the services that match the query and that `may_read` allows. Fails for an invalid cursor.
     pub fn find(&self, query: &SearchQuery, may_read: impl Fn(&ServiceKey) -> bool) -> Result<SearchPage, CursorError> {
         let words = terms::words(&query.text);
         let after = query.after.as_deref().map(|after| IndexEntry::parse(after).ok_or(CursorError)).transpose()?;
@@ -192,7 +199,7 @@ impl SearchIndex {
         let mut page = SearchPage::default();
         // The cursor shows an entry, so nothing below may see one that the caller may not read.
         let readable = self.entries(query, words.first(), after).filter(|entry| may_read(&entry.service));
-        for (looked, entry) in readable.enumerate() {
+        for (scanned, entry) in readable.enumerate() {
             let service = &entry.service;
             let terms = if self.index.has(service) { &self.index } else { &self.absent };
             let is_failing = self.index.is_failing(service) || self.is_lost(service);
@@ -209,7 +216,7 @@ impl SearchIndex {
                 let lost = self.lost.get(service).copied().unwrap_or_default();
                 page.found.push(SearchHit { is_failing, lost, unhealthy, ..self.index.found(&entry) });
             }
-            if page.found.len() == size || looked + 1 == limits::SEARCHED {
+            if page.found.len() == size || scanned + 1 == limits::SEARCHED {
                 page.next = Some(entry.to_string());
                 break;
             }
@@ -246,7 +253,8 @@ impl SearchIndex {
         self.index.long.iter()
     }
 
-    /// Numbers of all services in some namespaces.
+    /// Sums up the services and instances of the namespaces that `is_wanted` selects. `failing` includes services that
+    /// lost all instances, even if they are no longer listed.
     pub fn totals(&self, is_wanted: &dyn Fn(&str) -> bool) -> ServiceTotals {
         let listed = self.index.totals(is_wanted);
         ServiceTotals { failing: listed.failing + self.absent.totals(is_wanted).failing, ..listed }

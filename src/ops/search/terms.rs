@@ -3,18 +3,24 @@
 use roster_model::{Address, Instance, ServiceKey};
 
 /// Longer texts are cut, in characters. So a long value costs little.
-const LONGEST: usize = 64;
+const MAX_TERM_CHARS: usize = 64;
 /// The longest name of a file on all common systems.
 const FILE_NAME_BYTES: usize = 255;
 /// Most services have this group, so it says nothing.
 const COMMON_GROUP: &str = "DEFAULT_GROUP";
 
+/// Normalizes a text for the index: cut to [`MAX_TERM_CHARS`] characters, in lower case, with spaces for control
+/// characters.
 fn term(text: &str) -> String {
-    text.chars().take(LONGEST).flat_map(char::to_lowercase).map(|it| if it.is_control() { ' ' } else { it }).collect()
+    text.chars()
+        .take(MAX_TERM_CHARS)
+        .flat_map(char::to_lowercase)
+        .map(|it| if it.is_control() { ' ' } else { it })
+        .collect()
 }
 
-/// Whether Java clients cannot keep the list of a service on disk. The name of the file is `group@@name`, encoded as in a URL. Seen
-/// with the versions 1.4.8, 2.5.1 and 3.0.3.
+/// Whether Java clients cannot keep the list of a service on disk. The name of the file is `group@@name`, encoded as in
+/// a URL. Seen with the versions 1.4.8, 2.5.1 and 3.0.3.
 pub(super) fn is_too_long_for_file(service: &ServiceKey) -> bool {
     let encoded = |text: &str| form_urlencoded::byte_serialize(text.as_bytes()).map(str::len).sum::<usize>();
     encoded(&service.group) + encoded("@@") + encoded(&service.name) > FILE_NAME_BYTES
@@ -27,18 +33,20 @@ pub(super) fn words(text: &str) -> Vec<String> {
     words
 }
 
-/// The name and the group, from the beginning of each word in them. `com.acme.OrderService` is found by `acme.ord` and `service`.
+/// The search terms of a service's name and group: each suffix that begins at a word. So `com.acme.OrderService` is
+/// found by `acme.ord` and by `service`. The default group gives no terms.
 pub(super) fn of_name(service: &ServiceKey) -> Vec<String> {
     let texts = [&*service.name, &*service.group];
     texts
         .into_iter()
         .filter(|text| *text != COMMON_GROUP)
-        .flat_map(|text| starts(text).map(|at| term(&text[at..])))
+        .flat_map(|text| word_starts(text).map(|at| term(&text[at..])))
         .collect()
 }
 
-/// Where words begin: after a sign, and at a capital letter after a small one. Names are in ASCII.
-fn starts(text: &str) -> impl Iterator<Item = usize> {
+/// The byte offsets at which words begin: at the start, after punctuation, and at a capital letter after a small one.
+/// Names are in ASCII.
+fn word_starts(text: &str) -> impl Iterator<Item = usize> {
     let mut before = '.';
     text.char_indices().filter_map(move |(at, now)| {
         let last = std::mem::replace(&mut before, now);
@@ -47,7 +55,7 @@ fn starts(text: &str) -> impl Iterator<Item = usize> {
     })
 }
 
-/// The address and the metadata of an instance.
+/// The search terms of an instance: `ip:port`, and both `key=value` and the value of each metadata entry.
 pub(super) fn of_instance(address: &Address, instance: &Instance) -> Vec<String> {
     let pairs = instance.metadata.iter().filter(|(_, value)| !value.is_empty());
     let pairs = pairs.flat_map(|(key, value)| [term(&format!("{key}={value}")), term(value)]);

@@ -24,40 +24,51 @@ const RESOLUTION: Millis = 15_000;
 #[derive(Default)]
 pub(crate) struct LoadSamples(Mutex<VecDeque<LoadSample>>);
 
-/// Adds a later sample of the same node.
+/// Merges a later sample into `sum`: pushes add up, the slowest push is kept, and the other values are replaced.
 fn append(sum: &mut LoadSample, later: &LoadSample) {
-    let (pushes, push_millis) = (sum.pushes + later.pushes, sum.push_millis + later.push_millis);
+    let pushes = sum.pushes + later.pushes;
+    let push_millis = sum.push_millis + later.push_millis;
     *sum = LoadSample { pushes, push_millis, slowest_push: sum.slowest_push.max(later.slowest_push), ..*later };
 }
 
-/// Merges the samples of a node within each step. Their times become the starts of the steps, which are the same on all nodes.
+/// Merges the samples of one node into time buckets of `step` milliseconds. Each gets the start of its bucket as its
+/// time, which is the same on all nodes.
 fn in_steps<'a>(samples: impl Iterator<Item = &'a LoadSample>, step: Millis) -> Vec<LoadSample> {
     let mut steps = BTreeMap::<Millis, LoadSample>::new();
-    samples.for_each(|sample| append(steps.entry(sample.at - sample.at % step).or_default(), sample));
+    for sample in samples {
+        append(steps.entry(sample.at - sample.at % step).or_default(), sample);
+    }
     steps.into_iter().map(|(at, sample)| LoadSample { at, ..sample }).collect()
 }
 
-/// Adds up the nodes. All of them have the same instances.
+/// Merges the samples of all nodes into one for each time bucket. Connections and pushes add up. Of the instances the
+/// maximum counts, because every node has all of them.
 fn of_all_nodes(samples: impl Iterator<Item = LoadSample>) -> Vec<LoadSample> {
     let mut steps = BTreeMap::<Millis, LoadSample>::new();
     for sample in samples {
         let sum = steps.entry(sample.at).or_default();
-        let (instances, connections) = (sum.instances.max(sample.instances), sum.connections + sample.connections);
+        let instances = sum.instances.max(sample.instances);
+        let connections = sum.connections + sample.connections;
         append(sum, &LoadSample { instances, connections, ..sample });
     }
     steps.into_values().collect()
 }
 
 impl Ops {
-    /// Takes a sample of this node, and updates the metric of losses.
+    /// Takes a sample of this node, and updates the metrics of losses and failovers.
     pub async fn sample(&self) {
         self.publish_losses().await;
+        self.publish_failovers();
         self.take_sample();
     }
 
+    /// Records this node's instances and connections, and its pushes since the last sample. Keeps one sample for each
+    /// [`RESOLUTION`], for [`LONGEST_PERIOD`].
     fn take_sample(&self) {
-        let (runtime, mut samples) = (self.connections.runtime(), self.load.0.lock());
-        let (at, pushes) = (runtime.clock().now().wall, self.metrics.take_push_delays());
+        let runtime = self.connections.runtime();
+        let mut samples = self.load.0.lock();
+        let at = runtime.clock().now().wall;
+        let pushes = self.metrics.take_push_delays();
         let sample = LoadSample {
             at,
             instances: runtime.stats().size.instances as u64,
@@ -75,17 +86,20 @@ impl Ops {
         }
     }
 
+    /// Takes a fresh sample, and returns this node's samples from `since` on, merged into steps of `step` milliseconds.
     pub(crate) fn local_load(&self, LoadRequest { since, step }: LoadRequest) -> LoadAnswer {
         self.take_sample();
         LoadAnswer { samples: in_steps(self.load.0.lock().iter().filter(|one| one.at >= since), step.max(RESOLUTION)) }
     }
 
-    /// The cluster during the last `within` milliseconds, and the nodes that did not respond.
+    /// The instances, connections and push latency of the cluster over the last `within` milliseconds, and the nodes
+    /// that did not respond.
     pub async fn cluster_trend(&self, within: Millis) -> (Vec<LoadSample>, Vec<CompactString>) {
         let now = self.connections.runtime().clock().now().wall;
         let since = now.saturating_sub(within);
         let step = (within / STEPS).next_multiple_of(RESOLUTION);
-        let (request, others) = (LoadRequest { since, step }, self.other_nodes());
+        let request = LoadRequest { since, step };
+        let others = self.other_nodes();
         let call = |mut node: roster_net::grpc::operator_client::OperatorClient<_>, request| async move {
             node.load(request).await
         };

@@ -1,5 +1,5 @@
-//! The numbers of all and of healthy instances of a service. They are computed backwards from the service as it is now, with the
-//! events of this node. So a registration pays nothing for them.
+//! The numbers of all and of healthy instances of a service. They are computed backwards from the service as it is now,
+//! with the events of this node. So a registration pays nothing for them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,7 +17,7 @@ use crate::{Ops, OpsError, recorder::EventFilter, trend::STEPS};
 
 /// The most events that are read. With more, the trend begins later.
 const MAX_EVENTS: usize = 100_000;
-/// The most marks. The newest count.
+/// Limit for the changes by people that a graph marks. The newest are kept.
 const MAX_MARKS: usize = 50;
 
 /// The numbers of a service from a time on.
@@ -44,11 +44,13 @@ struct AddressState {
 }
 
 impl AddressState {
+    /// What this address adds to the numbers of all and of healthy instances: 0 or 1 each.
     fn counts(&self) -> (usize, usize) {
         (usize::from(!self.clients.is_empty()), usize::from(!self.clients.is_empty() && !self.is_unhealthy))
     }
 
-    /// Becomes what it was before an event. `is_renewal`: the client had registered the address before, and not ended that.
+    /// Rewinds the state to before an event. `is_renewal` says that a registration only repeated an existing one, so
+    /// undoing it removes nothing.
     fn undo(&mut self, kind: &EventKind, is_renewal: bool) {
         match kind {
             EventKind::Registered { client, .. } if !is_renewal => drop(self.clients.remove(client)),
@@ -64,6 +66,7 @@ impl AddressState {
     }
 }
 
+/// The current clients and health of each address of a service, from which the trend is computed backwards.
 fn states(view: Option<&ServiceView>) -> BTreeMap<Address, AddressState> {
     let mut all = BTreeMap::<Address, AddressState>::new();
     let publishers = view.iter().flat_map(|view| view.publications.values());
@@ -80,7 +83,8 @@ fn states(view: Option<&ServiceView>) -> BTreeMap<Address, AddressState> {
     all
 }
 
-/// The numbers after each event, and before the first one.
+/// Undoes the events, starting from the current `states`, to find the instance counts at `begins` and after each
+/// change. Returns them with the oldest first.
 fn counts(mut states: BTreeMap<Address, AddressState>, events: &[Event], begins: Millis) -> Vec<InstanceCount> {
     let mut registered = BTreeSet::new();
     let renewals = events.iter().map(|event| match &event.kind {
@@ -99,8 +103,9 @@ fn counts(mut states: BTreeMap<Address, AddressState>, events: &[Event], begins:
         state.undo(&event.kind, is_renewal);
         let before = state.counts();
         if before != after {
-            all.push(InstanceCount { at: clock(event).max(begins), instances, healthy });
-            (instances, healthy) = (instances + before.0 - after.0, healthy + before.1 - after.1);
+            all.push(InstanceCount { at: wall_time(event).max(begins), instances, healthy });
+            instances = instances + before.0 - after.0;
+            healthy = healthy + before.1 - after.1;
         }
     }
     all.push(InstanceCount { at: begins, instances, healthy });
@@ -108,11 +113,13 @@ fn counts(mut states: BTreeMap<Address, AddressState>, events: &[Event], begins:
     all
 }
 
-fn clock(event: &Event) -> Millis {
+/// The wall time of an event, in milliseconds since 1970.
+fn wall_time(event: &Event) -> Millis {
     event.at.millis().saturating_sub(event.ahead)
 }
 
-/// Keeps the worst and the last numbers of each step, so that a short outage stays visible.
+/// Downsamples the counts for a graph. Keeps the very first, and of each `step` milliseconds the last and the one with
+/// the fewest healthy instances, so that a short outage stays visible.
 fn thinned(all: &[InstanceCount], step: Millis) -> Vec<InstanceCount> {
     let steps = all.get(1..).unwrap_or_default().chunk_by(|a, b| a.at / step == b.at / step);
     let kept = steps.flat_map(|step| [step.iter().min_by_key(|one| one.healthy), step.last()]).flatten();
@@ -124,7 +131,8 @@ fn thinned(all: &[InstanceCount], step: Millis) -> Vec<InstanceCount> {
 }
 
 impl Ops {
-    /// A service during the last `within` milliseconds, or as long as the recorder knows it.
+    /// The instance counts of a service, and the changes that people made to it, over the last `within` milliseconds or
+    /// as far back as this node's flight recorder reaches.
     pub async fn service_trend(
         self: &Arc<Self>,
         principal: &Principal,
@@ -134,11 +142,12 @@ impl Ops {
     ) -> Result<ServiceTrend, OpsError> {
         let runtime = self.connections.runtime();
         let _turn = self.scans.turn(principal.party()).await;
-        let (view, time, now) =
-            (self.service(service)?.map(|(_, view)| view), runtime.time(), runtime.clock().now().wall);
+        let view = self.service(service)?.map(|(_, view)| view);
+        let time = runtime.time();
+        let now = runtime.clock().now().wall;
         let since = time.saturating_sub(within);
         let filter =
-            EventFilter { service: Some(ServiceKey::clone(service)), since, most: MAX_EVENTS, ..Default::default() };
+            EventFilter { service: Some(ServiceKey::clone(service)), since, limit: MAX_EVENTS, ..Default::default() };
         let mut found = self.local_events(filter).await?;
         let known =
             found.events.first().filter(|_| found.is_cut).map_or(found.begins.max(since), |first| first.at.millis());
@@ -151,8 +160,12 @@ impl Ops {
             counts.extend(counts.last().map(|last| InstanceCount { at: now.max(last.at), ..*last }));
             let by_people = found.events.iter().rev().filter(|event| event.kind.requester().is_some());
             let marks = by_people.filter_map(|event| {
-                let (text, address) = (describe_operation(language, &event.kind)?, event.address.as_ref());
-                Some((clock(event), address.map_or_else(|| text.clone(), |one| format!("{}: {text}", one.host_port()))))
+                let text = describe_operation(language, &event.kind)?;
+                let address = event.address.as_ref();
+                Some((
+                    wall_time(event),
+                    address.map_or_else(|| text.clone(), |one| format!("{}: {text}", one.host_port())),
+                ))
             });
             let mut marks: Vec<_> = marks.take(MAX_MARKS).collect();
             marks.reverse();

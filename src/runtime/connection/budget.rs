@@ -1,7 +1,8 @@
 //! Limits the memory for requests and responses, per connection and for all connections together.
 //!
-//! A request reserves its memory as its bytes arrive, and releases it when it is answered. A response releases its memory when
-//! the transport has taken all of it. Short messages reserve nothing, unless many on one connection are unfinished.
+//! A request reserves its memory as its bytes arrive, and releases it when it is answered. A response releases its
+//! memory when the transport has taken all of it. Short messages reserve nothing, unless many on one connection are
+//! unfinished.
 
 use std::{
     pin::Pin,
@@ -22,15 +23,15 @@ use thiserror::Error;
 use crate::{Party, Quota, Share, metrics::names};
 
 /// Messages up to this length reserve nothing.
-const SHORT: usize = 16 * 1024;
+const SHORT_MESSAGE_BYTES: usize = 16 * 1024;
 /// So many messages and streams of a connection may be unfinished without a reservation.
-const UNFINISHED: usize = 16;
+const MAX_UNFINISHED: usize = 16;
 /// All callers without a login together get this fraction of the limit of the node, in addition to it.
 const ANONYMOUS_FRACTION: usize = 16;
 /// A response is given to the transport in pieces of this size, and releases its memory after the last one.
-const PIECE: usize = 64 * 1024;
+const PIECE_BYTES: usize = 64 * 1024;
 
-/// There is not enough memory left for a message.
+/// There is not enough memory or time left for a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum BudgetError {
     /// The connection has reached its limit.
@@ -43,6 +44,9 @@ pub enum BudgetError {
         "this caller has used up its share of the node's {0} bytes for requests and responses in progress; try again later"
     )]
     Node(usize),
+    /// The node is saturated, and the connection sends more than its share.
+    #[error("the node is overloaded, and this connection sends more requests than its share; try again later")]
+    Backlog,
 }
 
 /// The limits of a node, in bytes, and who has how much.
@@ -61,7 +65,7 @@ pub struct Reservation(Option<ReservedBytes>);
 #[derive(Debug)]
 struct ReservedBytes {
     share: Share,
-    /// The most that the share may have.
+    /// The maximum size of `share`, in bytes.
     limit: usize,
     /// The bytes of all messages of the connection, and those of this one.
     connection: Arc<AtomicUsize>,
@@ -79,7 +83,12 @@ impl Budget {
         Self { connection, node, trusted: Quota::new(node), anonymous: Quota::new(node / ANONYMOUS_FRACTION) }
     }
 
-    /// Lets a reservation grow to `bytes`. A message larger than a limit needs all of it, so it can only pass alone.
+    /// Grows a reservation to a total of `bytes`, within the limits of the connection and of the party. `connection`
+    /// counts the reserved bytes of the connection. Messages up to [`SHORT_MESSAGE_BYTES`] reserve nothing and always
+    /// pass. After an error the reservation is empty.
+    ///
+    /// A message that is larger than a limit reserves the whole limit, so it passes only while no other message is in
+    /// progress.
     pub(super) fn grow(
         &self,
         reservation: &mut Reservation,
@@ -87,7 +96,7 @@ impl Budget {
         party: impl FnOnce() -> Party,
         bytes: usize,
     ) -> Result<(), BudgetError> {
-        if bytes <= SHORT {
+        if bytes <= SHORT_MESSAGE_BYTES {
             return Ok(());
         }
         let refused = |budget, full| {
@@ -118,14 +127,15 @@ impl Budget {
 pub struct ReadGuard(Arc<()>);
 
 impl ReadGuard {
-    /// Whether the connection has more than a client needs.
+    /// Whether the connection has more unfinished messages and streams than a well-behaved client needs.
     pub fn is_excessive(&self) -> bool {
-        Arc::strong_count(&self.0) > UNFINISHED
+        Arc::strong_count(&self.0) > MAX_UNFINISHED
     }
 
-    /// The bytes to reserve before any have arrived.
+    /// The bytes to reserve for a message before any of it has arrived. That is 0 unless the connection has too many
+    /// unfinished messages, which would otherwise take memory outside of any budget.
     pub fn deposit(&self) -> usize {
-        if self.is_excessive() { SHORT + 1 } else { 0 }
+        if self.is_excessive() { SHORT_MESSAGE_BYTES + 1 } else { 0 }
     }
 }
 
@@ -171,7 +181,7 @@ impl HttpBody for ReservedBody {
                 Err(other) => return Poll::Ready(Some(Ok(other))),
             }
         }
-        let piece = self.rest.len().min(PIECE);
+        let piece = self.rest.len().min(PIECE_BYTES);
         Poll::Ready(Some(Ok(Frame::data(self.rest.split_to(piece)))))
     }
 
@@ -180,7 +190,8 @@ impl HttpBody for ReservedBody {
     }
 
     fn size_hint(&self) -> SizeHint {
-        let (left, body) = (self.rest.len() as u64, self.body.size_hint());
+        let left = self.rest.len() as u64;
+        let body = self.body.size_hint();
         let mut hint = SizeHint::new();
         hint.set_lower(body.lower() + left);
         if let Some(upper) = body.upper() {
@@ -210,7 +221,7 @@ mod tests {
         assert_eq!(reserve(&budget, &one, MIB).map(drop), Err(BudgetError::Connection(2 * MIB)));
         assert_eq!(reserve(&budget, &other, 2 * MIB).map(drop), Err(BudgetError::Node(4 * MIB)));
         reserve(&budget, &other, MIB).expect("a refused message reserves nothing");
-        assert!(reserve(&budget, &one, SHORT).is_ok(), "short messages reserve nothing");
+        assert!(reserve(&budget, &one, SHORT_MESSAGE_BYTES).is_ok(), "short messages reserve nothing");
         drop(first);
         reserve(&budget, &one, 9 * MIB).expect("a message larger than the budget passes alone");
         assert_eq!((one.load(Relaxed), other.load(Relaxed)), (0, 0));

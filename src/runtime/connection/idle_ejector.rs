@@ -29,7 +29,8 @@ pub(super) enum IdleAction {
     Close,
 }
 
-/// Decides about a connection whose client last sent something at `last_active` and last got a detection request at `detected`.
+/// Decides about a connection whose client last sent something at `last_active` and last got a detection request at
+/// `detected`.
 pub(super) fn idle_action(now: Tick, last_active: Tick, detected: Option<Tick>, times: &Liveness) -> IdleAction {
     match detected.filter(|detected| last_active < *detected) {
         Some(detected) if now >= detected + times.detection_timeout => IdleAction::Close,

@@ -1,11 +1,12 @@
-//! Who uses a connection. Only requests contain a login, so the node has to remember it to act on a change of permissions.
+//! Who uses a connection. Only requests contain a login, so the node has to remember it to act on a change of
+//! permissions.
 
 use std::sync::Arc;
 
 use roster_engine::acl::{AccessRules, AccessTarget, OperationId, Session};
 
-/// The most refusals that are remembered of a connection. The client has to repeat all of them anyway.
-const REFUSED: usize = 16;
+/// The maximum number of refusals that are remembered of a connection. The client has to repeat all of them anyway.
+const MAX_REFUSALS: usize = 16;
 
 /// The users of a connection, and what was refused to them.
 #[derive(Clone, Debug, Default)]
@@ -21,7 +22,8 @@ pub struct ConnectionLogin {
 }
 
 impl ConnectionLogin {
-    /// Records the session of a request.
+    /// Remembers the session of a request, so that the connection can be closed when that session is revoked. It
+    /// replaces an earlier session of the same user.
     pub fn record(&mut self, session: &Session) {
         match self.sessions.iter_mut().find(|known| known.user == session.user) {
             Some(known) => known.clone_from(session),
@@ -29,10 +31,11 @@ impl ConnectionLogin {
         }
     }
 
-    /// Records a refusal.
+    /// Remembers a refused operation, so that the client can be made to repeat it when its user gets the permission.
+    /// Only the first 16 different ones are kept.
     pub fn refuse(&mut self, operation: OperationId, target: AccessTarget) {
         let refused = (operation, target);
-        if self.refused.len() < REFUSED && !self.refused.contains(&refused) {
+        if self.refused.len() < MAX_REFUSALS && !self.refused.contains(&refused) {
             self.refused.push(refused);
         }
     }

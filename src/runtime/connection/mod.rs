@@ -1,15 +1,16 @@
-//! The connections of clients: which clients are connected, which messages wait for them, and when they are disconnected.
+//! The connections of clients: which clients are connected, which messages wait for them, and when they are
+//! disconnected.
 //!
-//! - When a connection ends, the node is told exactly once, and the transport is closed. The SDKs for Go and Python would not
-//!   notice otherwise.
-//! - Memory is bounded: for pushes that wait for a slow client, and for requests and responses in progress. A client that stays
-//!   too slow is disconnected.
+//! - When a connection ends, the node is told exactly once, and the transport is closed. The SDKs for Go and Python
+//!   would not notice otherwise.
+//! - Memory is bounded: for pushes that wait for a slow client, and for requests and responses in progress. A client
+//!   that stays too slow is disconnected.
 //! - Nothing here waits for a client.
 
 mod budget;
 mod idle_ejector;
 mod listen;
-mod listener_table;
+mod load;
 mod login;
 mod outbound;
 mod request_id;
@@ -32,8 +33,7 @@ use compact_str::CompactString;
 use hyper::http::uri::Authority;
 pub use idle_ejector::Liveness;
 pub use listen::listen;
-pub use listener_table::{HeldContent, ListeningClient};
-pub(crate) use listener_table::{ListenerEntry, ListenerTable};
+pub use load::ConnectionLoad;
 pub use login::ConnectionLogin;
 pub use outbound::{Outbound, OutboundBody, payload};
 use parking_lot::{Mutex, MutexGuard};
@@ -44,7 +44,8 @@ pub use watches::{KeyWatch, KeyWatches};
 pub use xds_acks::DiscoveryReader;
 pub(crate) use xds_acks::DiscoveryReaders;
 
-/// SDKs send a health check at most 10 s after their last message. After a longer silence they may have given up the connection.
+/// SDKs send a health check at most 10 s after their last message. After a longer silence they may have given up the
+/// connection.
 const STALL_MILLIS: Millis = 11_000;
 /// If the path works again, the end of such a connection arrives within this time after the messages that were stuck.
 const AFTER_STALL_MILLIS: Millis = 5_000;
@@ -65,7 +66,8 @@ pub struct Connection {
     stalled_until: AtomicU64,
     /// Until this tick, it is taken for the result of a `ConnectResetRequest`.
     reset_until: AtomicU64,
-    /// The tick by which the client must have acknowledged a push: 0 before the first push, and the maximum after the first ack.
+    /// The tick by which the client must have acknowledged a push: 0 before the first push, and the maximum after the
+    /// first ack.
     first_ack_due: AtomicU64,
     /// Tick when the last unanswered detection request was sent; 0 for none.
     detected: AtomicU64,
@@ -79,6 +81,7 @@ pub struct Connection {
     /// Notified when `phase` changes, and when the client answers the detection request after a pause.
     changed: Notify,
     login: Mutex<ConnectionLogin>,
+    load: Mutex<ConnectionLoad>,
     /// Bytes of requests and responses in progress.
     reserved: Arc<AtomicUsize>,
     reading: ReadGuard,
@@ -94,8 +97,6 @@ enum ConnectionPhase {
         client: Attributes,
         /// Chooses gray releases of configs. May be empty.
         tag: CompactString,
-        /// None until the client listens to a config.
-        listener: Option<Arc<ListenerEntry>>,
     },
     /// Closed. Requests are refused.
     Closed(CloseReason),
@@ -112,20 +113,25 @@ impl Connection {
         self.peer
     }
 
-    /// Records that the client sent something.
+    /// Records that the client sent something. If that ends a long silence, a disconnect in the next seconds counts as
+    /// the result of a stalled network.
     pub fn touch(&self, now: Tick) {
         if now.since(Tick(self.last_active.swap(now.0, Ordering::Relaxed))) > STALL_MILLIS {
             self.stalled_until.store((now + AFTER_STALL_MILLIS).0, Ordering::Relaxed);
         }
     }
 
-    /// Why the client or its network ended the connection. `seen` is how its stream ended, and `dialed` the `:authority` of that.
+    /// Infers why the client or its network ended the connection, which decides whether its instances get a lease: it
+    /// was told to move, this node stalled, or the path through a proxy broke. Otherwise returns `seen`, which is how
+    /// the stream ended. `dialed` is the `:authority` of that stream, which can reveal a proxy.
     pub fn close_reason(&self, now: Tick, seen: CloseReason, dialed: Option<&Authority>) -> CloseReason {
         let ConnectionPhase::Registered { client, .. } = &*self.phase.lock() else { return seen };
         self.touch(now);
         if now.0 < self.reset_until.load(Ordering::Relaxed) {
             CloseReason::Moved
-        } else if now.0 < self.stalled_until.load(Ordering::Relaxed) && client.sdk() != Sdk::Other {
+        } else if self.load().was_late(now)
+            || (now.0 < self.stalled_until.load(Ordering::Relaxed) && client.sdk() != Sdk::Other)
+        {
             CloseReason::Stalled
         } else if seen == CloseReason::TransportBroke && !route::is_direct(self.peer, self.local, dialed, &client.host)
         {
@@ -135,13 +141,18 @@ impl Connection {
         }
     }
 
-    /// How the client describes itself, if it has got pushes for a while and never acknowledged one.
-    pub fn ignoring_pushes(&self, now: Tick) -> Option<Attributes> {
+    /// How the client describes itself. None unless the connection is set up.
+    pub fn attributes(&self) -> Option<Attributes> {
         let ConnectionPhase::Registered { client, .. } = &*self.phase.lock() else { return None };
-        (1..=now.0).contains(&self.first_ack_due.load(Ordering::Relaxed)).then(|| client.clone())
+        Some(client.clone())
     }
 
-    /// Records that the client uses the transport for plain HTTP.
+    /// Whether the client has got pushes for a while, and never acknowledged one.
+    pub fn ignores_pushes(&self, now: Tick) -> bool {
+        (1..=now.0).contains(&self.first_ack_due.load(Ordering::Relaxed))
+    }
+
+    /// Marks the connection as HTTP/1.1. It is then closed when idle, instead of for lacking a gRPC set-up.
     pub fn set_plain_http(&self) {
         self.plain_http.store(true, Ordering::Relaxed);
     }
@@ -151,7 +162,7 @@ impl Connection {
         self.plain_http.load(Ordering::Relaxed)
     }
 
-    /// Records that the client uses xDS.
+    /// Marks the connection as used for xDS, so that it is not closed for lacking a Nacos set-up.
     pub fn set_discovery(&self) {
         self.discovery.store(true, Ordering::Relaxed);
     }
@@ -161,7 +172,7 @@ impl Connection {
         self.discovery.load(Ordering::Relaxed)
     }
 
-    /// Whether the client has set up the connection.
+    /// Whether the client's `ConnectionSetupRequest` was accepted, and the connection is not closed yet.
     pub fn is_registered(&self) -> bool {
         matches!(*self.phase.lock(), ConnectionPhase::Registered { .. })
     }
@@ -182,7 +193,8 @@ impl Connection {
         }
     }
 
-    /// What decides which gray releases the client gets. As in Nacos, the address that it names as its own counts.
+    /// The address and the tag that decide which gray releases of configs the client gets. As in Nacos, the address
+    /// that the client reports is preferred to that of its socket.
     pub fn recipient(&self) -> Recipient {
         let (address, tag) = match &*self.phase.lock() {
             ConnectionPhase::Registered { client, tag, .. } => (client.host.clone(), tag.clone()),
@@ -191,34 +203,29 @@ impl Connection {
         Recipient { address: if address.is_empty() { self.id.host_port().0.into() } else { address }, tag }
     }
 
-    /// The entry of the client in the table of config listeners. With a `table` it is added if it has none.
-    pub fn listener(&self, table: Option<&Arc<ListenerTable>>) -> Option<Arc<ListenerEntry>> {
-        let recipient = self.recipient();
-        let ConnectionPhase::Registered { client, listener, .. } = &mut *self.phase.lock() else { return None };
-        if let Some(table) = table.filter(|_| listener.is_none()) {
-            let client = ListeningClient { recipient, agent: client.agent.clone(), app: client.app.clone() };
-            *listener = Some(Arc::new(table.add(client)));
-        }
-        listener.clone()
-    }
-
     /// Counts a message or a stream as unfinished, until the result is dropped.
     pub fn begin_reading(&self) -> ReadGuard {
         self.reading.clone()
     }
 
-    /// Who uses the connection.
+    /// Locks the record of this connection's CPU time and backlog, which admission control uses.
+    pub fn load(&self) -> MutexGuard<'_, ConnectionLoad> {
+        self.load.lock()
+    }
+
+    /// Locks the record of the users who have sent requests on this connection, and of what they were refused.
     pub fn login(&self) -> MutexGuard<'_, ConnectionLogin> {
         self.login.lock()
     }
 
-    /// Whether the connection is set up. Waits up to `hold` if a set-up may still arrive.
+    /// Whether the connection is set up. Waits up to `timeout` if a set-up may still arrive.
     ///
-    /// The client sends the set-up on its stream and may send a request before the set-up has arrived. Nacos answers such a
-    /// request with error 301. After that, the Rust SDK waits a third of a second, and the C# SDK stays unhealthy forever.
-    pub async fn wait_registered(&self, now: Tick, hold: Duration) -> bool {
+    /// The client sends the set-up on its stream and may send a request before the set-up has arrived. Nacos answers
+    /// such a request with error 301. After that, the Rust SDK waits a third of a second, and the C# SDK stays
+    /// unhealthy forever.
+    pub async fn wait_registered(&self, now: Tick, timeout: Duration) -> bool {
         let expected = || {
-            let young = now.since(self.accepted) < hold.as_millis() as u64;
+            let young = now.since(self.accepted) < timeout.as_millis() as u64;
             self.stream_seen.load(Ordering::Relaxed) || young
         };
         if self.is_registered() {
@@ -238,10 +245,11 @@ impl Connection {
                 changed.await;
             }
         };
-        tokio::time::timeout(hold, settled).await.unwrap_or(false)
+        tokio::time::timeout(timeout, settled).await.unwrap_or(false)
     }
 
-    /// Completes when this node closes the connection.
+    /// Waits until the connection is marked as closed, by either side, and returns the reason. Returns at once if it is
+    /// already.
     pub async fn closing(&self) -> CloseReason {
         loop {
             let changed = self.changed.notified();
@@ -252,6 +260,7 @@ impl Connection {
         }
     }
 
+    /// The queue of messages to the client. `None` before the set-up and after the close.
     fn outbound(&self) -> Option<Arc<Outbound>> {
         match &*self.phase.lock() {
             ConnectionPhase::Registered { outbound, .. } => Some(outbound.clone()),

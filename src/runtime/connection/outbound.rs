@@ -1,8 +1,8 @@
 //! The messages that wait to be sent on one stream.
 //!
-//! This is not a channel. A new push of a service replaces an older one that was not sent yet. A push is encoded only when the
-//! transport is ready for it, so waiting pushes share the instance lists. A long list is shared until it is written. tonic's
-//! encoder would copy it whole, so the messages are framed here.
+//! This is not a channel. A new push of a service replaces an older one that was not sent yet. A push is encoded only
+//! when the transport is ready for it, so waiting pushes share the instance lists. A long list is shared until it is
+//! written. tonic's encoder would copy it whole, so the messages are framed here.
 
 use std::{
     collections::VecDeque,
@@ -30,8 +30,8 @@ use crate::connection::request_id;
 /// Messages are copied into one frame until it has so many bytes. Longer lists are frames of their own.
 const BATCH_BYTES: usize = 16 * 1024;
 
-/// Messages other than pushes that may wait on one stream. A client gets at most one for each scan and one for each set-up it
-/// sends. More can only wait if the client does not read.
+/// Messages other than pushes that may wait on one stream. A client gets at most one for each scan and one for each
+/// set-up it sends. More can only wait if the client does not read.
 const CONTROL_MESSAGES: usize = 16;
 
 /// The sending half of one stream.
@@ -48,7 +48,9 @@ pub struct Outbound {
 struct OutboundSlots {
     control: VecDeque<(&'static str, Body)>,
     pushes: Backlog,
+    /// Set when the stream must end, with its error if there is one.
     end: Option<Option<Status>>,
+    /// Whether the trailers that end the stream were sent.
     ended: bool,
     waker: Option<Waker>,
 }
@@ -59,7 +61,8 @@ impl Outbound {
         Arc::new(Self { local, budget, slots: Mutex::default() })
     }
 
-    /// Queues a message that is not a push.
+    /// Queues a control message of the type `kind`, which goes ahead of waiting pushes. Fails if too many control
+    /// messages wait, because the client does not read.
     pub fn send(&self, kind: &'static str, body: Body) -> Result<(), BacklogFull> {
         let mut slots = self.slots.lock();
         if slots.control.len() >= CONTROL_MESSAGES {
@@ -70,7 +73,8 @@ impl Outbound {
         Ok(())
     }
 
-    /// Queues a push. It replaces the push that it supersedes, if that was not sent yet.
+    /// Queues a push. It replaces the push that it supersedes, if that was not sent yet. Fails if the waiting pushes
+    /// would exceed the stream's budget of bytes.
     pub(crate) fn push(&self, push: Push) -> Result<(), BacklogFull> {
         let mut slots = self.slots.lock();
         slots.pushes.add(push, self.budget)?;
@@ -87,7 +91,9 @@ impl Outbound {
         slots.wake();
     }
 
-    /// The type and the body of the next message. If there is none, the task is woken later.
+    /// Takes and encodes the next message; control messages go before pushes. Returns its type and its body in three
+    /// parts: the head, the shared instance list and the tail. If nothing waits, returns `None` and wakes the task
+    /// later.
     fn next(&self, context: &Context<'_>) -> Option<(&'static str, [Body; 3])> {
         let mut slots = self.slots.lock();
         let whole = |(kind, body)| Some((kind, [body, Body::new(), Body::new()]));
@@ -125,16 +131,19 @@ impl OutboundSlots {
     }
 }
 
-/// A message of type `kind` with this body.
+/// Wraps a JSON body in the protobuf envelope of Nacos. `kind` is the type of the message.
 pub fn payload(kind: &str, client_ip: String, body: Body) -> Payload {
     let metadata = Metadata { r#type: kind.to_owned(), client_ip, headers: Default::default() };
     Payload { metadata: Some(metadata), body: Some(Any { type_url: String::new(), value: body }) }
 }
 
-/// Appends all of a gRPC message with a [`payload`] but its body of `length` bytes, which comes last.
+/// Appends the gRPC header and the encoded [`payload`] up to where its body of `length` bytes begins. The caller sends
+/// the body next, so a long body need not be copied.
 fn write_envelope(out: &mut Vec<u8>, metadata: &Metadata, length: usize) {
     // The numbers of the fields in `Payload` and `Any`.
-    let (metadata_field, body_field, value_field) = (2, 3, 2);
+    let metadata_field = 2;
+    let body_field = 3;
+    let value_field = 2;
     let field_bytes = |bytes: usize| 1 + encoding::encoded_len_varint(bytes as u64) + bytes;
     let any = field_bytes(length);
     let message = encoding::message::encoded_len(metadata_field, metadata) + field_bytes(any);
@@ -158,12 +167,13 @@ pub struct OutboundBody {
 }
 
 impl OutboundBody {
-    /// Reads the messages that are queued for a connection.
+    /// Creates the body of a gRPC response, which streams the messages that are queued in `outbound`.
     pub fn new(outbound: Arc<Outbound>) -> Self {
         Self { outbound, list: None, tail: Bytes::new() }
     }
 
-    /// The next bytes. Empty if there are none now.
+    /// The next chunk of the stream: either several short messages copied together, or one long list without a copy.
+    /// Empty if nothing waits.
     fn data(&mut self, context: &Context<'_>) -> Bytes {
         if let Some(list) = self.list.take() {
             return list;
@@ -172,13 +182,15 @@ impl OutboundBody {
         while batch.len() < BATCH_BYTES
             && let Some((kind, [head, list, tail])) = self.outbound.next(context)
         {
-            let (length, is_long) = (head.len() + list.len() + tail.len(), list.len() > BATCH_BYTES);
+            let length = head.len() + list.len() + tail.len();
+            let is_long = list.len() > BATCH_BYTES;
             batch.reserve(128 + if is_long { head.len() } else { length });
             let client_ip = self.outbound.local.to_string();
             write_envelope(&mut batch, &Metadata { r#type: kind.to_owned(), client_ip, ..Metadata::default() }, length);
             batch.extend_from_slice(&head);
             if is_long {
-                (self.list, self.tail) = (Some(list), tail);
+                self.list = Some(list);
+                self.tail = tail;
                 break;
             }
             batch.extend_from_slice(&list);

@@ -1,7 +1,7 @@
 //! The request ids of messages from the server. Clients repeat them in their acks.
 //!
-//! `push` numbers the pushes, and this module numbers all other messages. Both share one range of ids: pushes have even ids,
-//! other messages have odd ids.
+//! `push` numbers the pushes, and this module numbers all other messages. Both share one range of ids: pushes have even
+//! ids, other messages have odd ids.
 
 use roster_engine::push::PushNo;
 

@@ -4,10 +4,12 @@ use std::net::{IpAddr, SocketAddr};
 
 use hyper::http::uri::Authority;
 
-/// Whether the connection from `peer` to `local` has no proxy. `dialed` is the `:authority` of the client's stream, and `own_ip` the
-/// address that the client names as its own. A wrong `false` only delays the removal of a killed client by a quarter of a second.
+/// Whether the connection from `peer` to `local` has no proxy. `dialed` is the `:authority` of the client's stream, and
+/// `own_ip` the address that the client names as its own. A wrong `false` only delays the removal of a killed client by
+/// a quarter of a second.
 pub(super) fn is_direct(peer: SocketAddr, local: SocketAddr, dialed: Option<&Authority>, own_ip: &str) -> bool {
-    let (peer_ip, local_ip) = (peer.ip().to_canonical(), local.ip().to_canonical());
+    let peer_ip = peer.ip().to_canonical();
+    let local_ip = local.ip().to_canonical();
     let is_ip = |text: &str, ip: IpAddr| text.trim_matches(['[', ']']).parse() == Ok(ip);
     let is_this_host = |host: &str| is_ip(host, local_ip) || (host == "localhost" && local_ip.is_loopback());
     if dialed.is_some_and(|dialed| is_this_host(dialed.host()) && dialed.port_u16() == Some(local.port())) {

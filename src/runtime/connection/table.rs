@@ -15,6 +15,7 @@ use parking_lot::{Mutex, RwLock};
 use roster_engine::{
     node::{Input, NodeError, Reply},
     push::Push,
+    registry::ListenerTable,
 };
 use roster_model::{Attributes, ClientId, CloseReason, ConfigKey, Millis, Sdk, ServiceKey, Tick};
 use roster_wire as wire;
@@ -25,8 +26,8 @@ use tonic::Status;
 use crate::{
     Party, Runtime,
     connection::{
-        BudgetError, Connection, ConnectionPhase, DiscoveryReaders, FIRST_ACK_MILLIS, KeyWatches, ListenerTable,
-        Liveness, Outbound, RESET_MILLIS, Reservation,
+        BudgetError, Connection, ConnectionPhase, DiscoveryReaders, FIRST_ACK_MILLIS, KeyWatches, Liveness, Outbound,
+        RESET_MILLIS, Reservation,
         budget::Budget,
         idle_ejector::{IdleAction, idle_action},
         request_id,
@@ -34,7 +35,8 @@ use crate::{
     metrics::names,
 };
 
-/// The target of a reset for Go 2.3.5, which stays if none is named. It takes the next server of its list instead of an unknown one.
+/// The target of a reset for Go 2.3.5, which stays if none is named. It takes the next server of its list instead of an
+/// unknown one.
 const NEXT_SERVER: (&str, &str) = ("next.invalid", "8848");
 
 /// Limits for the number of connections. `None` for no limit.
@@ -95,7 +97,7 @@ pub struct Connections {
     /// Budget for requests and responses in progress on all connections.
     budget: Budget,
     config_watches: Arc<KeyWatches<ConfigKey>>,
-    listeners: Arc<ListenerTable>,
+
     service_watches: Arc<KeyWatches<Arc<ServiceKey>>>,
     discovery_readers: Arc<DiscoveryReaders>,
 }
@@ -141,7 +143,7 @@ impl Connections {
             detection_of_all: Mutex::default(),
             budget,
             config_watches: Arc::default(),
-            listeners: Arc::default(),
+
             service_watches: Arc::default(),
             discovery_readers: Arc::default(),
         })
@@ -157,7 +159,8 @@ impl Connections {
         &self.settings
     }
 
-    /// Who waits until a service changes. They are told only while [`Reader::watch_services`](roster_engine::node::Reader) is used.
+    /// The tasks that wait for changes of services. They are notified only while
+    /// [`Reader::watch_services`](roster_engine::node::Reader) is used.
     pub fn service_watches(&self) -> &Arc<KeyWatches<Arc<ServiceKey>>> {
         &self.service_watches
     }
@@ -169,10 +172,10 @@ impl Connections {
 
     /// Which contents the listeners of configs have.
     pub fn listeners(&self) -> &Arc<ListenerTable> {
-        &self.listeners
+        &self.runtime.reader().views().listeners
     }
 
-    /// Who waits until a config changes.
+    /// The tasks that wait for changes of configs, such as long polls.
     pub fn config_watches(&self) -> &Arc<KeyWatches<ConfigKey>> {
         &self.config_watches
     }
@@ -187,7 +190,8 @@ impl Connections {
         self.len() == 0
     }
 
-    /// Creates the connection for a new transport.
+    /// Creates the state for a newly accepted TCP connection, with a new client id. It enters the table, and counts
+    /// against the limits, only with [`Self::register`].
     pub fn accept(self: &Arc<Self>, peer: SocketAddr, local: SocketAddr) -> TransportGuard {
         let now = self.runtime.clock().now();
         let serial = self.accepted.fetch_add(1, Ordering::Relaxed);
@@ -207,13 +211,16 @@ impl Connections {
             phase: Mutex::new(ConnectionPhase::New),
             changed: Notify::new(),
             login: Mutex::default(),
+            load: Mutex::default(),
             reserved: Arc::default(),
             reading: Default::default(),
         };
         TransportGuard { connections: self.clone(), connection: Arc::new(connection) }
     }
 
-    /// Lets the reservation of a request or a response grow to `bytes`. After an error it is empty.
+    /// Grows the memory reservation of a request or a response to a total of `bytes`. Fails, and empties the
+    /// reservation, if the connection or the `party` would exceed its budget. Short messages reserve nothing and always
+    /// pass.
     pub fn reserve(
         &self,
         reservation: &mut Reservation,
@@ -224,8 +231,9 @@ impl Connections {
         self.budget.grow(reservation, &connection.reserved, party, bytes)
     }
 
-    /// Sets up the connection. Pushes are sent to `outbound` from now on. If the client sends a second set-up, nothing changes:
-    /// pushes stay on the first stream.
+    /// Handles a client's set-up: adds the connection to the table, tells the engine, and sends pushes to `outbound`
+    /// from now on. `tag` selects gray releases of configs. Fails if the connection is closed, or a limit for
+    /// connections is reached. A second set-up changes nothing: pushes stay on the first stream.
     pub fn register(
         &self,
         connection: &Arc<Connection>,
@@ -244,19 +252,21 @@ impl Connections {
         debug_assert!(connected.is_ok(), "the node never refuses a connect");
         connection.touch(self.runtime.clock().tick());
         tracing::debug!(connection = %connection.id, version = client.agent.as_str(), "connected");
-        *phase = ConnectionPhase::Registered { outbound: outbound.clone(), client, tag: tag.into(), listener: None };
+        *phase = ConnectionPhase::Registered { outbound: outbound.clone(), client, tag: tag.into() };
         drop(phase);
         connection.changed.notify_waiters();
         Ok(())
     }
 
-    /// The sending half of a new stream.
+    /// Creates the message queue for a stream that the client has just opened, and records that a set-up is to be
+    /// expected.
     pub fn outbound(&self, connection: &Connection) -> Arc<Outbound> {
         connection.stream_seen.store(true, Ordering::Relaxed);
         Outbound::new(connection.local.ip(), self.settings.push_budget)
     }
 
-    /// Closes a connection: the node removes the client, the stream ends, and the transport is closed. Further calls do nothing.
+    /// Closes a connection: ends its stream, makes its transport close, and tells the engine. `reason` decides whether
+    /// the client's instances are removed at once or get a lease. Further calls do nothing.
     pub fn close(&self, connection: &Connection, reason: CloseReason) {
         let before = {
             let mut phase = connection.phase.lock();
@@ -273,8 +283,8 @@ impl Connections {
             self.table.write().remove(connection);
             let gone = self.runtime.handle(Input::Disconnect(connection.id.clone(), reason));
             debug_assert!(gone.is_ok(), "the node never refuses a disconnect");
-            // After an error SDKs reconnect at once. The Python SDK ignores a stream that ends without an error, and the C# SDK
-            // fails after an error.
+            // After an error SDKs reconnect at once. The Python SDK ignores a stream that ends without an error, and
+            // the C# SDK fails after an error.
             let orderly = client.sdk() == Sdk::CSharp;
             outbound.end((!orderly).then(|| Status::unavailable("connection closed by server")));
             tracing::debug!(connection = %connection.id, reason = reason.name(), "disconnected");
@@ -282,7 +292,8 @@ impl Connections {
         connection.changed.notify_waiters();
     }
 
-    /// Queues a push for its connection. If the connection is closed, the node has already removed the client.
+    /// Queues a push for its connection, or drops it if the connection is gone. Disconnects the client as too slow if
+    /// its waiting pushes exceed their budget.
     pub fn deliver(&self, push: Push) {
         let connection = self.table.read().connections.get(&push.client).cloned();
         let Some(connection) = connection else { return };
@@ -299,7 +310,9 @@ impl Connections {
         }
     }
 
-    /// Handles a response that the client sent on its stream. It shows that the client is alive, and it may be the ack of a push.
+    /// Handles a response on the client's stream: records that the client is alive, and tells the engine if it answers
+    /// a push or [`Self::detect_all`]. A response without a `request_id` is taken for the ack of a push. `success` is
+    /// false if the client reports an error.
     pub fn acked(&self, connection: &Connection, request_id: Option<u64>, success: bool) -> Result<Reply, NodeError> {
         connection.touch(self.runtime.clock().tick());
         let push = match request_id {
@@ -321,8 +334,10 @@ impl Connections {
         self.runtime.handle(Input::Acked { client: connection.id.clone(), push, success })
     }
 
-    /// Changes what the client of a connection publishes. After a pause of the node this waits until the client has answered a
-    /// probe. A client that does not answer is disconnected.
+    /// Passes a registration or deregistration of this connection to the engine.
+    ///
+    /// After a pause of the node, the client may have moved elsewhere and its request may be stale. So the write then
+    /// waits until the client has answered a detection request. A client that does not answer is disconnected.
     pub async fn write(&self, connection: &Connection, mut input: Input) -> Result<Reply, NodeError> {
         loop {
             let changed = connection.changed.notified();
@@ -330,14 +345,15 @@ impl Connections {
                 Reply::InDoubt(write) => input = Input::Write(*write),
                 reply => return Ok(reply),
             }
-            let patience = Duration::from_millis(self.settings.liveness.detection_timeout);
-            if Box::pin(tokio::time::timeout(patience, changed)).await.is_err() {
+            let timeout = Duration::from_millis(self.settings.liveness.detection_timeout);
+            if Box::pin(tokio::time::timeout(timeout, changed)).await.is_err() {
                 self.close(connection, CloseReason::Silent);
             }
         }
     }
 
-    /// Asks a client to connect to another node. False if there is no such connection.
+    /// Sends a `ConnectResetRequest`, which asks a client to reconnect to `target` (host and main port), or to a node
+    /// of its own choice. The connection stays open until the client obeys. False if there is no such connection.
     pub fn reset(&self, id: &ClientId, target: Option<(&str, &str)>) -> bool {
         let connection = self.table.read().connections.get(id).cloned();
         let Some((connection, outbound)) = connection.and_then(|it| it.outbound().map(|outbound| (it, outbound)))
@@ -351,10 +367,14 @@ impl Connections {
         true
     }
 
-    /// Asks clients to connect to another node until only `count` connections are left. They get the `targets` in turn, each a host
-    /// and its main port. Clients are chosen at random, because those that cannot move are often all of the same age.
+    /// Asks as many clients to reconnect elsewhere as this node has above `count`, without waiting for them. They get
+    /// the `targets` in turn, each a host and its main port, or choose by themselves if there are none.
+    ///
+    /// SDKs that ignore such requests are skipped, unless `count` is 0. Clients that were asked before come last.
+    /// Otherwise the choice is random, because those that cannot move are often all of the same age.
     pub fn reset_surplus(&self, count: usize, targets: &[(&str, &str)]) {
-        let (mut all, mut targets) = (self.all(), targets.iter().copied().cycle());
+        let mut all = self.all();
+        let mut targets = targets.iter().copied().cycle();
         let surplus = all.len().saturating_sub(count);
         all.retain(|connection| count == 0 || Sdk::of(&connection.agent()).obeys_resets());
         let random = RandomState::new();
@@ -386,7 +406,9 @@ impl Connections {
         }
     }
 
-    /// Checks all connections once. Returns the earliest tick at which a detection request times out.
+    /// Sends detection requests to idle clients, and disconnects clients that did not answer theirs, unless this node
+    /// is behind with reading from them. Returns the earliest tick at which a pending request times out, if there is
+    /// one.
     fn scan(&self, now: Tick) -> Option<Tick> {
         let mut next: Option<Tick> = None;
         for connection in self.all() {
@@ -402,6 +424,8 @@ impl Connections {
                     next = Some(next.map_or(until, |next| next.min(until)));
                     self.send_detection(&connection, self.next_request_id());
                 }
+                // The answer may be waiting in the socket.
+                IdleAction::Close if connection.load().has_backlog() || connection.load().was_late(now) => {}
                 IdleAction::Close => {
                     tracing::info!(connection = %connection.id, "disconnected a silent client that did not respond to a probe");
                     self.close(&connection, CloseReason::Silent);
@@ -411,21 +435,25 @@ impl Connections {
         next
     }
 
-    /// Sends a detection request to all clients. The node is told of each answer.
+    /// Sends a detection request to all clients, to find out which are still there after a pause of the node. Each
+    /// answer is passed to the engine.
     pub fn detect_all(&self) {
         let id = self.next_request_id();
         *self.detection_of_all.lock() = Some((id, self.runtime.clock().tick()));
-        self.all().iter().for_each(|connection| self.send_detection(connection, id));
+        for connection in self.all() {
+            self.send_detection(&connection, id);
+        }
     }
 
+    /// Sends a `ClientDetectionRequest`, which a live client must answer. Does nothing unless the connection is set up.
     fn send_detection(&self, connection: &Connection, request_id: u64) {
         if let Some(outbound) = connection.outbound() {
             self.send(connection, &outbound, "ClientDetectionRequest", wire::client_detection(request_id));
         }
     }
 
-    /// Closes all connections in `slices` groups, with a pause after each group, so that the clients do not all reconnect to
-    /// other nodes at the same moment.
+    /// Closes all connections in `slices` groups, with a pause after each group, so that the clients do not all
+    /// reconnect to other nodes at the same moment.
     pub async fn reset_gradually(&self, slices: usize, pause: Duration) {
         let all = self.all();
         for slice in all.chunks(all.len().div_ceil(slices.max(1)).max(1)) {
@@ -436,6 +464,7 @@ impl Connections {
         }
     }
 
+    /// Queues a control message. If the queue is full, disconnects the client, because it does not read.
     fn send(&self, connection: &Connection, outbound: &Outbound, kind: &'static str, body: wire::Body) {
         if outbound.send(kind, body).is_err() {
             self.close(connection, CloseReason::TooSlow);
@@ -453,6 +482,7 @@ impl Connections {
 }
 
 impl ConnectionTable {
+    /// Adds a connection to the table, unless the node or the client's IP address has reached its limit.
     fn accept(&mut self, connection: &Arc<Connection>, limits: &Limits) -> Result<(), SetupError> {
         if let Some(total) = limits.total.filter(|total| self.connections.len() >= *total) {
             return Err(SetupError::Total(total));
@@ -466,6 +496,7 @@ impl ConnectionTable {
         Ok(())
     }
 
+    /// Removes a connection, so that it no longer counts against the limits.
     fn remove(&mut self, connection: &Connection) {
         self.connections.remove(&connection.id);
         let ip = connection.peer.ip();

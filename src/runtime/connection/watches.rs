@@ -1,6 +1,7 @@
 //! Notifies tasks of changes: long polls of changed configs, and streams of changed services.
 //!
-//! A watch has a set of what changed since it was last read, and no queue. So a slow reader needs no more memory than its names.
+//! A watch has a set of what changed since it was last read, and no queue. So a slow reader needs no more memory than
+//! its names.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -36,7 +37,7 @@ pub struct KeyWatch<K: Ord + Clone> {
     all: Arc<KeyWatches<K>>,
     number: u64,
     names: BTreeSet<K>,
-    news: Arc<ChangedKeys<K>>,
+    pending: Arc<ChangedKeys<K>>,
 }
 
 impl<K> Default for KeyWatches<K> {
@@ -52,28 +53,30 @@ impl<K> Default for ChangedKeys<K> {
 }
 
 impl<K: Ord + Clone> KeyWatches<K> {
-    /// A watch that is not told of anything yet.
+    /// Creates a watch without names. [`KeyWatch::add`] says what to watch.
     pub fn begin(self: &Arc<Self>) -> KeyWatch<K> {
         let mut index = self.0.lock();
         index.last_number += 1;
-        KeyWatch { all: self.clone(), number: index.last_number, names: BTreeSet::new(), news: Arc::default() }
+        KeyWatch { all: self.clone(), number: index.last_number, names: BTreeSet::new(), pending: Arc::default() }
     }
 
-    /// Something changed. Costs nothing that grows with the number of watches for other names.
+    /// Notifies the watches of `name`, and the watches of everything, that `name` has changed. Watches of other names
+    /// are not visited.
     pub fn changed(&self, name: &K) {
         let index = self.0.lock();
-        let of_name = index.by_name.range((name.clone(), 0)..=(name.clone(), u64::MAX)).map(|(_, news)| news);
-        for news in of_name.chain(index.everything.values()) {
-            news.changed.lock().insert(name.clone());
-            news.wake.notify_one();
+        let of_name = index.by_name.range((name.clone(), 0)..=(name.clone(), u64::MAX)).map(|(_, pending)| pending);
+        for pending in of_name.chain(index.everything.values()) {
+            pending.changed.lock().insert(name.clone());
+            pending.wake.notify_one();
         }
     }
 
-    /// Everything may have changed.
+    /// Marks each name that is watched individually as changed, so that its watchers read it again. Watches of
+    /// everything are not notified.
     pub fn all_changed(&self) {
-        for ((name, _), news) in &self.0.lock().by_name {
-            news.changed.lock().insert(name.clone());
-            news.wake.notify_one();
+        for ((name, _), pending) in &self.0.lock().by_name {
+            pending.changed.lock().insert(name.clone());
+            pending.wake.notify_one();
         }
     }
 
@@ -85,33 +88,33 @@ impl<K: Ord + Clone> KeyWatches<K> {
 }
 
 impl<K: Ord + Clone> KeyWatch<K> {
-    /// Is told of each later change of this.
+    /// Starts to watch `name`. Only later changes are reported.
     pub fn add(&mut self, name: K) {
         if self.names.insert(name.clone()) {
-            self.all.0.lock().by_name.insert((name, self.number), self.news.clone());
+            self.all.0.lock().by_name.insert((name, self.number), self.pending.clone());
         }
     }
 
-    /// Is not told of it any more.
+    /// Stops watching `name`.
     pub fn remove(&mut self, name: &K) {
         if let Some(name) = self.names.take(name) {
             self.all.0.lock().by_name.remove(&(name, self.number));
         }
     }
 
-    /// Is told of every later change.
+    /// Starts to watch all names, including those that do not exist yet.
     pub fn add_everything(&mut self) {
-        self.all.0.lock().everything.insert(self.number, self.news.clone());
+        self.all.0.lock().everything.insert(self.number, self.pending.clone());
     }
 
     /// Waits for a change, and returns all that changed since the last call.
     pub async fn changed(&self) -> BTreeSet<K> {
         loop {
-            let changed = std::mem::take(&mut *self.news.changed.lock());
+            let changed = std::mem::take(&mut *self.pending.changed.lock());
             if !changed.is_empty() {
                 return changed;
             }
-            self.news.wake.notified().await;
+            self.pending.wake.notified().await;
         }
     }
 }

@@ -15,8 +15,8 @@ pub struct DiscoveryReaders(Mutex<XdsReaderIndex>);
 #[derive(Debug, Default)]
 struct XdsReaderIndex {
     last_number: u64,
-    /// By service and number of the stream.
-    has: BTreeMap<(Arc<ServiceKey>, u64), (Arc<str>, HybridTime)>,
+    /// For each service and stream number: the name of the client, and the revision that it has acknowledged.
+    acknowledged: BTreeMap<(Arc<ServiceKey>, u64), (Arc<str>, HybridTime)>,
 }
 
 /// One stream. It is forgotten when this is dropped.
@@ -31,65 +31,72 @@ pub struct DiscoveryReader {
 }
 
 impl DiscoveryReaders {
-    /// A stream that follows nothing yet. `client` says whose it is.
+    /// Registers a new xDS stream, which follows no service yet. `client` names the stream in reports.
     pub fn begin(self: &Arc<Self>, client: &str) -> DiscoveryReader {
         let mut index = self.0.lock();
         index.last_number += 1;
-        let (number, client) = (index.last_number, client.into());
+        let number = index.last_number;
+        let client = client.into();
         DiscoveryReader { all: self.clone(), number, client, sent: BTreeMap::new(), follows: Default::default() }
     }
 
-    /// The clients whose last endpoints of a service are not newer than this revision.
+    /// The clients that follow a service but have acknowledged no revision newer than `before`, and so may still use
+    /// old endpoints.
     pub fn unacked(&self, service: &Arc<ServiceKey>, before: HybridTime) -> Vec<Arc<str>> {
         let index = self.0.lock();
-        let of_service = index.has.range((service.clone(), 0)..=(service.clone(), u64::MAX));
-        of_service.filter(|(_, (_, has))| *has <= before).map(|(_, (client, _))| client.clone()).collect()
+        let of_service = index.acknowledged.range((service.clone(), 0)..=(service.clone(), u64::MAX));
+        of_service
+            .filter(|(_, (_, acknowledged))| *acknowledged <= before)
+            .map(|(_, (client, _))| client.clone())
+            .collect()
     }
 }
 
 impl DiscoveryReader {
-    /// The client asked for the endpoints of a service.
+    /// Records that the client has subscribed to the endpoints of a service.
     pub fn follow(&mut self, service: &Arc<ServiceKey>) {
         if self.follows.insert(service.clone()) {
             let nothing = (self.client.clone(), HybridTime::default());
-            self.all.0.lock().has.insert((service.clone(), self.number), nothing);
+            self.all.0.lock().acknowledged.insert((service.clone(), self.number), nothing);
         }
     }
 
-    /// The client does not need them any more.
+    /// Records that the client has unsubscribed from a service.
     pub fn ignore(&mut self, service: &Arc<ServiceKey>) {
         if self.follows.remove(service) {
             self.sent.remove(service);
-            self.all.0.lock().has.remove(&(service.clone(), self.number));
+            self.all.0.lock().acknowledged.remove(&(service.clone(), self.number));
         }
     }
 
-    /// A response has the endpoints of this revision.
+    /// Records that the response with the number `response` carries this revision of a service, and waits for an ack.
     pub fn sent(&mut self, service: &Arc<ServiceKey>, response: u64, revision: HybridTime) {
         if self.follows.contains(service) {
             self.sent.insert(service.clone(), (response, revision));
         }
     }
 
-    /// The endpoints of this revision are those that were sent before.
+    /// Records a new revision that needs no response, because its endpoints equal the last ones sent. The ack of that
+    /// earlier response also counts for this revision.
     pub fn unchanged(&mut self, service: &Arc<ServiceKey>, revision: HybridTime) {
         match self.sent.get_mut(service) {
             Some((_, sent)) => *sent = revision,
-            None => self.has(service, revision),
+            None => self.set_acknowledged(service, revision),
         }
     }
 
-    /// The client accepted all responses up to this one.
+    /// Records that the client has accepted all responses up to the number `response`, and so has their revisions.
     pub fn acked(&mut self, response: u64) {
         let acked: Vec<_> = self.sent.extract_if(.., |_, (number, _)| *number <= response).collect();
         for (service, (_, revision)) in acked {
-            self.has(&service, revision);
+            self.set_acknowledged(&service, revision);
         }
     }
 
-    fn has(&self, service: &Arc<ServiceKey>, revision: HybridTime) {
-        if let Some((_, has)) = self.all.0.lock().has.get_mut(&(service.clone(), self.number)) {
-            *has = revision;
+    /// Stores `revision` as the one that the client has acknowledged for a service that it follows.
+    fn set_acknowledged(&self, service: &Arc<ServiceKey>, revision: HybridTime) {
+        if let Some((_, acknowledged)) = self.all.0.lock().acknowledged.get_mut(&(service.clone(), self.number)) {
+            *acknowledged = revision;
         }
     }
 }
@@ -98,7 +105,7 @@ impl Drop for DiscoveryReader {
     fn drop(&mut self) {
         let mut index = self.all.0.lock();
         for service in std::mem::take(&mut self.follows) {
-            index.has.remove(&(service, self.number));
+            index.acknowledged.remove(&(service, self.number));
         }
     }
 }

@@ -6,6 +6,7 @@ use roster_wire::peer::{MemberState, Phase};
 
 use crate::metrics::names;
 
+/// Copies the engine's numbers about members and Distro into the metrics recorder, before a scrape.
 pub(super) fn publish(stats: &Stats, cluster: &Cluster) {
     gauge!(names::START_TIME).set(cluster.this.since as f64 / 1_000.0);
     let phases = [("loading", Phase::Loading), ("serving", Phase::Serving), ("leaving", Phase::Leaving)];

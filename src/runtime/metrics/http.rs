@@ -45,7 +45,8 @@ struct Series {
     exchanges: Exchanges,
 }
 
-/// A request in progress. It is counted once when it is dropped: with its status, or without one if there was no response.
+/// A request in progress. It is counted once when it is dropped: with its status, or without one if there was no
+/// response.
 pub struct RequestGuard<'a> {
     series: &'a Series,
     method: &'static str,

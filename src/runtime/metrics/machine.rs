@@ -32,6 +32,7 @@ impl Machine {
         }
     }
 
+    /// The fraction of the machine's CPU time that was used since the last call. `None` if it is unknown.
     fn cpu(&self) -> Option<f64> {
         let [busy, all] = processors()?;
         let [busy_before, all_before] = std::mem::replace(&mut *self.0.lock(), [busy, all]);
@@ -48,12 +49,14 @@ fn processors() -> Option<[f64; 2]> {
     Some([all - idle, all])
 }
 
+/// The fraction of the machine's memory that is in use. `None` without `/proc`.
 fn memory() -> Option<f64> {
     let size = |name| numbers("meminfo", name)?.first().copied();
     let all = size("MemTotal:")?;
     share(all - size("MemAvailable:")?, all)
 }
 
+/// `part / whole`, clamped to between 0 and 1. `None` unless `whole` is positive.
 fn share(part: f64, whole: f64) -> Option<f64> {
     (whole > 0.0).then(|| (part / whole).clamp(0.0, 1.0))
 }

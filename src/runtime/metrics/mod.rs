@@ -1,7 +1,7 @@
 //! Metrics in the format of Prometheus.
 //!
-//! This module owns the recorder. The core only counts in plain numbers, which are read when the metrics are requested. Clients
-//! cannot create new label values.
+//! This module owns the recorder. The core only counts in plain numbers, which are read when the metrics are requested.
+//! Clients cannot create new label values.
 
 mod cluster;
 mod http;
@@ -112,13 +112,14 @@ impl Metrics {
     pub fn request(&self, kind: Option<RequestType>, outcome: RequestResult, code: i32, since: Instant) {
         let row = TYPES.iter().position(|known| Some(*known) == kind).unwrap_or(TYPES.len());
         self.requests[row][outcome as usize].increment(1);
-        let (class, now) = (kind.map_or(UNKNOWN, RequestType::name), Instant::now());
+        let class = kind.map_or(UNKNOWN, RequestType::name);
+        let now = Instant::now();
         let mut calls = self.calls.lock();
         calls.entry((class, code)).or_insert_with(|| Timer::new(now)).record(now, now.duration_since(since));
     }
 
-    /// The counter for requests to an operation in one API version (`generation`). `path` is the path of the route without the
-    /// context path, with the names of its parameters in braces.
+    /// The counter for requests to an operation in one API version (`generation`). `path` is the path of the route
+    /// without the context path, with the names of its parameters in braces.
     pub fn http(&self, operation: &'static str, generation: &'static str, path: &'static str) -> HttpCounter {
         HttpCounter::new(operation, generation, path, self.exchanges.clone())
     }
@@ -129,12 +130,13 @@ impl Metrics {
         self.pushes.lock().record(Instant::now(), Duration::from_millis(millis));
     }
 
-    /// The delays of pushes since the last call.
+    /// The count, sum and maximum of the push delays since the last call. Resets these, but not the Prometheus metrics.
     pub fn take_push_delays(&self) -> timer::Sum {
         self.pushes.lock().take()
     }
 
-    /// The current load of the machine.
+    /// Reads the machine's CPU use, load and memory use from `/proc`. The CPU use is the average since the last call by
+    /// any caller.
     pub fn usage(&self) -> MachineUsage {
         self.machine.usage()
     }
@@ -157,14 +159,16 @@ impl Metrics {
         ["clients", "nodes"].into_iter().filter_map(expiry).collect()
     }
 
-    /// Call this every few seconds. Otherwise the recorded histograms use more and more memory.
+    /// Folds the recorded samples into their histograms. Call this every few seconds, or the samples use more and more
+    /// memory.
     pub fn upkeep(&self) {
         self.prometheus.run_upkeep();
     }
 }
 
+/// Registers the help text of each metric with the recorder.
 fn describe() {
-    for (name, kind, help) in names::ALL {
+    for &names::MetricDescription { name, kind, help, .. } in names::ALL {
         match kind {
             names::MetricKind::Counter => metrics::describe_counter!(name, help),
             names::MetricKind::Gauge => metrics::describe_gauge!(name, help),
@@ -173,6 +177,7 @@ fn describe() {
     }
 }
 
+/// Copies the engine's numbers about the registry, pushes and health into the metrics recorder, before a scrape.
 fn publish(stats: &Stats, connections: usize) {
     let size = stats.size;
     let gauges = [

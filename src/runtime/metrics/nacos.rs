@@ -1,7 +1,7 @@
 //! The metrics of this node with the names of a Nacos server, for dashboards and alerts that were made for Nacos.
 //!
-//! Only metrics with the same meaning are included. They are rendered here and not through the recorder, so `/metrics` does not
-//! contain them.
+//! Only metrics with the same meaning are included. They are rendered here and not through the recorder, so `/metrics`
+//! does not contain them.
 
 use std::fmt::Write;
 
@@ -28,14 +28,16 @@ impl PrometheusText {
         self.0.write_fmt(text).expect("a String takes all");
     }
 
-    /// Adds timers in the form of Micrometer: a summary, and the longest duration of the last minutes as another metric.
+    /// Adds timers in the form of Micrometer: a summary, and the longest duration of the last minutes as another
+    /// metric.
     fn timers(&mut self, name: &str, help: &str, mut timers: Vec<(String, Timer)>) {
         self.metric(name, "summary", help);
         for (labels, timer) in &timers {
             self.sample(&format!("{name}_count"), labels, timer.all().count as f64);
             self.sample(&format!("{name}_sum"), labels, timer.all().total.as_secs_f64());
         }
-        let (name, now) = (format!("{name}_max"), Instant::now());
+        let name = format!("{name}_max");
+        let now = Instant::now();
         self.metric(&name, "gauge", "The longest of the last one to two minutes");
         for (labels, timer) in &mut timers {
             self.sample(&name, labels, timer.lately(now).longest.as_secs_f64());
@@ -62,13 +64,15 @@ pub fn render(metrics: &Metrics, stats: &Stats, connections: usize, leads: bool)
     page.0
 }
 
+/// The samples of the gauge `nacos_monitor`: the labels `module` and `name`, and the value.
 fn monitor(
     metrics: &Metrics,
     stats: &Stats,
     connections: usize,
     leads: bool,
 ) -> [(&'static str, &'static str, f64); 12] {
-    let (size, pushes) = (stats.size, stats.pushes);
+    let size = stats.size;
+    let pushes = stats.pushes;
     let acked = metrics.pushes.lock().lately(Instant::now());
     // Nacos uses -1 if there were no pushes lately.
     let millis = |seconds: f64| if acked.count == 0 { -1.0 } else { seconds * 1_000.0 };
@@ -88,6 +92,7 @@ fn monitor(
     ]
 }
 
+/// The Prometheus labels that a Nacos server gives HTTP requests with this path, method and status.
 fn http_labels(exchange: &Exchange) -> String {
     let Exchange { path, method, status } = exchange;
     let (status, outcome) = match status {
@@ -102,6 +107,7 @@ fn http_labels(exchange: &Exchange) -> String {
     format!("exception=\"None\",method=\"{method}\",outcome=\"{outcome}\",status=\"{status}\",uri=\"{path}\"")
 }
 
+/// The Prometheus labels that a Nacos server gives gRPC requests of this type and error code. Code 0 is success.
 fn grpc_labels(class: &str, code: i32) -> String {
     let success = code == 0;
     format!("errorCode=\"{code}\",requestClass=\"{class}\",success=\"{success}\"")

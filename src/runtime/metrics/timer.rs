@@ -38,8 +38,9 @@ impl Timer {
         Self { all: Sum::default(), windows: Default::default(), since: now, untaken: Sum::default() }
     }
 
+    /// Adds one duration to the totals and to the current window.
     pub(super) fn record(&mut self, now: Instant, took: Duration) {
-        self.turn(now);
+        self.rotate_windows(now);
         let one = Sum { count: 1, total: took, longest: took };
         self.all.add(one);
         self.untaken.add(one);
@@ -58,13 +59,14 @@ impl Timer {
 
     /// The durations of the last one to two minutes.
     pub(super) fn lately(&mut self, now: Instant) -> Sum {
-        self.turn(now);
+        self.rotate_windows(now);
         let [mut sum, before] = self.windows;
         sum.add(before);
         sum
     }
 
-    fn turn(&mut self, now: Instant) {
+    /// Starts a new window if the current window has ended, and drops windows that are too old.
+    fn rotate_windows(&mut self, now: Instant) {
         let over = now.duration_since(self.since).as_secs() / WINDOW.as_secs();
         if over > 0 {
             let before = if over == 1 { self.windows[0] } else { Sum::default() };

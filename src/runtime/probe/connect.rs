@@ -1,7 +1,7 @@
 //! Opens connections for probes.
 //!
-//! All of them are closed with a reset. Otherwise each would occupy a local port for a minute after its end, and thousands of
-//! probes a second would use up all ports.
+//! All of them are closed with a reset. Otherwise each would occupy a local port for a minute after its end, and
+//! thousands of probes a second would use up all ports.
 
 use std::{
     io,
@@ -22,7 +22,9 @@ pub(super) fn ip(host: &str) -> Option<IpAddr> {
     host.trim_matches(['[', ']']).parse().ok()
 }
 
-/// The addresses of an instance. None if a host name was not found until `deadline`.
+/// Resolves the host of an instance; an IP address needs no lookup. `lookups` limits how many lookups run at once.
+/// Returns `None` if the lookup has begun but not finished by `deadline`. If it could not even begin, the error blames
+/// this node.
 pub(super) async fn addresses(
     host: &str,
     port: u16,
@@ -49,7 +51,8 @@ pub(super) async fn addresses(
     }
 }
 
-/// Whether the name does not exist, or this node cannot ask. The standard library only has a text for that.
+/// Classifies a failed lookup: an unknown name is the fault of the instance, an unavailable resolver that of this node.
+/// The standard library shows the difference only in the text of the error.
 fn lookup_error(error: &io::Error) -> ProbeError {
     let text = error.to_string();
     if text.contains("Temporary failure") || text.contains("Try again") {
@@ -59,7 +62,7 @@ fn lookup_error(error: &io::Error) -> ProbeError {
     }
 }
 
-/// Connects to the first address that accepts. `bare` is for connections that are only opened.
+/// Connects to the first of the addresses that accepts. `bare` means that nothing will be sent, as in a TCP probe.
 pub(super) async fn first(addresses: &[SocketAddr], bare: bool) -> Result<TcpStream, ProbeError> {
     let mut last = ProbeError::soft("lookup: the host name has no address");
     for address in addresses {
@@ -71,14 +74,16 @@ pub(super) async fn first(addresses: &[SocketAddr], bare: bool) -> Result<TcpStr
     Err(last)
 }
 
+/// Opens a TCP connection that is closed with a reset. With `bare`, Linux hides the connection from the instance's
+/// application.
 #[cfg_attr(not(target_os = "linux"), expect(unused_variables, reason = "only Linux can hide a connection"))]
 async fn open(address: SocketAddr, bare: bool) -> io::Result<TcpStream> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
     socket.set_zero_linger()?;
     #[cfg(target_os = "linux")]
     if bare {
-        // The last packet of the handshake waits, and the reset replaces it. So the program of the instance never sees the
-        // connection, and neither logs it nor counts it as a failed one.
+        // The last packet of the handshake waits, and the reset replaces it. So the program of the instance never sees
+        // the connection, and neither logs it nor counts it as a failed one.
         rustix::net::sockopt::set_tcp_quickack(&socket, false)?;
     }
     socket.connect(address).await

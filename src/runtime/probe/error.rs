@@ -26,24 +26,26 @@ pub(super) enum ProbeError {
 }
 
 impl ProbeError {
-    /// The instance may work the next time.
+    /// A failure of the instance that may be transient, such as a timeout.
     pub(super) fn soft(reason: impl AsRef<str>) -> Self {
         Self::Instance { certain: false, reason: shortened(reason.as_ref()) }
     }
 
-    /// The instance will hardly work the next time.
+    /// A failure of the instance that a retry will hardly fix, such as a refused connection.
     pub(super) fn certain(reason: impl AsRef<str>) -> Self {
         Self::Instance { certain: true, reason: shortened(reason.as_ref()) }
     }
 
-    /// An error of the system while the instance was asked for `what`.
+    /// Classifies an I/O error as the fault of the instance or of this node. `what` names the failed step, such as
+    /// `connect`.
     pub(super) fn of(what: &str, error: &io::Error) -> Self {
         match Errno::from_io_error(error) {
             Some(Errno::CONNREFUSED) => Self::certain(format_compact!("{what}: refused")),
             Some(Errno::CONNRESET | Errno::PIPE) => Self::soft(format_compact!("{what}: connection closed")),
             Some(Errno::HOSTUNREACH) => Self::soft(format_compact!("{what}: host unreachable")),
             Some(Errno::TIMEDOUT) => Self::soft(format_compact!("{what}: timeout")),
-            // No free file descriptor, port or memory; no route to the network; forbidden by a firewall of this machine.
+            // No free file descriptor, port or memory; no route to the network; forbidden by a firewall of this
+            // machine.
             Some(_) => Self::Node(format!("{what}: {error}")),
             None if error.kind() == io::ErrorKind::UnexpectedEof => {
                 Self::soft(format_compact!("{what}: connection closed"))
@@ -53,6 +55,7 @@ impl ProbeError {
     }
 }
 
+/// Truncates a reason to [`REASON_BYTES`], at a character boundary.
 fn shortened(reason: &str) -> CompactString {
     reason[..reason.floor_char_boundary(REASON_BYTES)].to_compact_string()
 }

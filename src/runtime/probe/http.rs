@@ -19,11 +19,16 @@ use crate::probe::error::ProbeError;
 const ILLEGAL: &AsciiSet =
     &CONTROLS.add(b' ').add(b'"').add(b'#').add(b'<').add(b'>').add(b'`').add(b'{').add(b'}').add(b'|');
 
-/// The request of a probe. `headers` are `name:value`, joined by `|`.
+/// Builds the GET request of a probe. `headers` are `name:value`, joined by `|`. They replace default headers such as
+/// `Host`, and malformed ones are skipped. An illegal path does not count against the instance.
 pub(super) fn request(probe: &Probe, path: &str, headers: &str) -> Result<Request<Empty<Bytes>>, ProbeError> {
     let illegal = |_| ProbeError::Node(format!("{path} is no path of a URL"));
     let encoded = utf8_percent_encode(path, ILLEGAL).to_string();
-    let host = if probe.ip.contains(':') { format_compact!("[{}]", probe.ip) } else { probe.ip.clone() };
+    let host = if probe.ip.contains(':') {
+        format_compact!("[{}]", probe.ip.trim_matches(['[', ']']))
+    } else {
+        probe.ip.clone()
+    };
     let mut request = Request::get(if path.is_empty() { "/" } else { &encoded })
         .header(HOST, format!("{host}:{}", probe.port))
         .header(USER_AGENT, concat!("roster/", env!("CARGO_PKG_VERSION")))
@@ -43,16 +48,20 @@ pub fn parse_header(text: &str) -> Option<(HeaderName, HeaderValue)> {
     Some((HeaderName::from_bytes(name.trim().as_bytes()).ok()?, HeaderValue::from_str(value.trim()).ok()?))
 }
 
-/// Sends the request and compares the status. Redirects are not followed.
+/// Sends the request, and passes if the status is `expected`. Neither reads the body nor follows redirects. A closed
+/// connection, 302 and 503 are transient failures; other answers are certain ones.
 pub(super) async fn exchange(
     stream: TcpStream,
     request: Request<Empty<Bytes>>,
     expected: u16,
 ) -> Result<(), ProbeError> {
     let what = format_compact!("GET {}", request.uri());
-    let failed = |error: hyper::Error| match error.is_parse() {
-        true => ProbeError::certain(format_compact!("{what}: no HTTP response")),
-        false => ProbeError::soft(format_compact!("{what}: connection closed")),
+    let failed = |error: hyper::Error| {
+        if error.is_parse() {
+            ProbeError::certain(format_compact!("{what}: no HTTP response"))
+        } else {
+            ProbeError::soft(format_compact!("{what}: connection closed"))
+        }
     };
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(&failed)?;
     let answer = sender.send_request(request);

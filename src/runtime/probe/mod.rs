@@ -1,7 +1,8 @@
 //! Runs the probes that the engine schedules, and reports their results.
 //!
-//! `engine/health/` decides which instance is probed when, and what a result means. Here are the sockets. Their number is bounded, and
-//! each is closed as soon as its probe ends. What fails on this node itself, such as a missing file descriptor, is no result.
+//! `engine/health/` decides which instance is probed when, and what a result means. Here are the sockets. Their number
+//! is bounded, and each is closed as soon as its probe ends. What fails on this node itself, such as a missing file
+//! descriptor, is no result.
 
 mod connect;
 mod error;
@@ -31,10 +32,10 @@ use tokio::{
 
 use crate::{Runtime, metrics::names, probe::error::ProbeError};
 
-/// The most probes at one time. Each has a socket, and clients need file descriptors, too.
-const AT_ONCE: usize = 16_384;
-/// The most host names that are looked up at one time. Each lookup blocks a thread.
-const LOOKUPS: usize = 16;
+/// The maximum number of probes at one time. Each has a socket, and clients need file descriptors, too.
+const MAX_CONCURRENT_PROBES: usize = 16_384;
+/// The maximum number of host names that are looked up at one time. Each lookup blocks a thread.
+const MAX_CONCURRENT_LOOKUPS: usize = 16;
 
 /// Runs probes.
 pub struct Prober {
@@ -46,32 +47,39 @@ pub struct Prober {
 }
 
 impl Prober {
-    /// Nothing is probed yet. Probes of other addresses than `targets` have no result.
+    /// Creates an idle prober. It connects only to addresses that `targets` allows; other probes end with an unknown
+    /// result.
     pub fn new(runtime: Arc<Runtime>, targets: ProbeTargets) -> Self {
-        let (running, lookups) = (Mutex::default(), Arc::new(Semaphore::new(LOOKUPS)));
+        let running = Mutex::default();
+        let lookups = Arc::new(Semaphore::new(MAX_CONCURRENT_LOOKUPS));
         Self { runtime, running, lookups, delay: histogram!(names::PROBE_DELAY), targets }
     }
 
-    /// Begins a probe. The node gets the result. All probes end when this value is dropped.
+    /// Starts a probe in its own task, which reports the result to the engine. If too many probes run, the result is
+    /// unknown. Dropping the prober aborts all probes.
     pub fn begin(&self, ScheduledProbe { id, probe, late }: ScheduledProbe) {
         self.delay.record(late as f64 / 1_000.0);
         let mut running = self.running.lock();
         while running.try_join_next().is_some() {}
-        if running.len() >= AT_ONCE {
+        if running.len() >= MAX_CONCURRENT_PROBES {
             drop(running);
             return report(&self.runtime, id, ProbeResult::Unknown);
         }
-        let (runtime, targets, lookups) = (self.runtime.clone(), self.targets, self.lookups.clone());
+        let runtime = self.runtime.clone();
+        let targets = self.targets;
+        let lookups = self.lookups.clone();
         running.spawn(async move { report(&runtime, id, run(&probe, targets, lookups).await) });
     }
 }
 
+/// Passes the result of a probe to the engine.
 fn report(runtime: &Runtime, probe: ProbeId, result: ProbeResult) {
-    let taken = runtime.handle(Input::Probed { probe, result });
-    debug_assert!(taken.is_ok(), "the node never refuses `Input::Probed`");
+    let reply = runtime.handle(Input::Probed { probe, result });
+    debug_assert!(reply.is_ok(), "the node never refuses `Input::Probed`");
 }
 
-/// Probes an instance once.
+/// Probes an instance once. A failure of this node itself gives an unknown result, so that it does not count against
+/// the instance.
 async fn run(probe: &Probe, targets: ProbeTargets, lookups: Arc<Semaphore>) -> ProbeResult {
     match attempt(probe, targets, lookups).await {
         Ok(()) => ProbeResult::Passed,
@@ -83,6 +91,8 @@ async fn run(probe: &Probe, targets: ProbeTargets, lookups: Arc<Semaphore>) -> P
     }
 }
 
+/// Resolves the address of the instance, connects, and runs its TCP, HTTP or MySQL check, all within the timeout of the
+/// probe.
 async fn attempt(probe: &Probe, targets: ProbeTargets, lookups: Arc<Semaphore>) -> Result<(), ProbeError> {
     let timeout = Duration::from_millis(probe.timeout);
     let deadline = Instant::now() + timeout;

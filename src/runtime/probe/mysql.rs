@@ -1,7 +1,7 @@
 //! MySQL probes: a login, and a query if there is one.
 //!
-//! A server counts connections that end without a login, and after a hundred of them it refuses the whole machine. So a probe
-//! without a user also tries to log in. That the server refuses this login shows that it works.
+//! A server counts connections that end without a login, and after a hundred of them it refuses the whole machine. So a
+//! probe without a user also tries to log in. That the server refuses this login shows that it works.
 //!
 //! `mysql_common` knows the packets and the passwords. Here is only what a probe needs of the conversation.
 
@@ -23,9 +23,11 @@ use crate::probe::error::ProbeError;
 
 /// The longest packet that is read.
 const PACKET_BYTES: usize = 64 * 1024;
-/// The most packets of a result that are read.
+/// The maximum number of packets of a result that are read.
 const PACKETS: usize = 1_000;
-/// The most steps of a login.
+/// The longest challenge in a login. It may be an RSA key, whose size decides the work. This is enough for 4096 bits.
+const CHALLENGE_BYTES: usize = 1_024;
+/// The maximum number of steps of a login.
 const LOGIN_STEPS: usize = 8;
 
 /// The user of probes that have none.
@@ -55,11 +57,13 @@ fn failed(error: &std::io::Error) -> ProbeError {
     ProbeError::of("MySQL", error)
 }
 
+/// The failure for an answer that is not valid in the MySQL protocol.
 fn unreadable<E>(_: E) -> ProbeError {
     ProbeError::certain("MySQL: the server does not speak the MySQL protocol")
 }
 
-/// The error that a server sends. Before the greeting it has another form.
+/// Converts an error packet of the server into a failure of the probe. `greeted` says whether the greeting came before,
+/// because that changes the format of the packet.
 fn refused(packet: &[u8], greeted: bool) -> ProbeError {
     let form = if greeted { CapabilityFlags::CLIENT_PROTOCOL_41 } else { CapabilityFlags::empty() };
     let Ok(error) = ErrPacket::deserialize(form, &mut ParseBuf(packet)) else { return unreadable(()) };
@@ -74,6 +78,7 @@ fn refused(packet: &[u8], greeted: bool) -> ProbeError {
 }
 
 impl Conversation {
+    /// Reads one packet and returns its payload, which is never empty.
     async fn read(&mut self) -> Result<Vec<u8>, ProbeError> {
         let mut head = [0; 4];
         self.stream.read_exact(&mut head).await.map_err(|error| failed(&error))?;
@@ -88,6 +93,7 @@ impl Conversation {
         Ok(packet)
     }
 
+    /// Sends `content` as one packet with the next sequence number.
     async fn write(&mut self, content: &[u8]) -> Result<(), ProbeError> {
         let mut packet = (content.len() as u32).to_le_bytes().to_vec();
         packet[3] = self.next;
@@ -95,13 +101,16 @@ impl Conversation {
         self.stream.write_all(&packet).await.map_err(|error| failed(&error))
     }
 
+    /// Sends a command such as `QUERY`, which starts a new sequence of packets.
     async fn command(&mut self, code: u8, text: &str) -> Result<(), ProbeError> {
         self.next = 0;
         self.write(&[&[code], text.as_bytes()].concat()).await
     }
 }
 
-/// Reads the greeting, logs in and sends the command. Without a login the server works if it refuses a user that it does not know.
+/// Runs a MySQL probe: reads the greeting, logs in, and runs the login's query if it has one. Without a `login` it
+/// tries a dummy user and passes even if that is denied, because MySQL blocks hosts that keep connecting without
+/// logging in.
 pub(super) async fn greet(stream: TcpStream, login: Option<MysqlLogin<'_>>) -> Result<(), ProbeError> {
     let mut server = Conversation { stream, next: 0 };
     let greeting = server.read().await?;
@@ -154,13 +163,15 @@ impl Context for MysqlAuthData<'_> {
     }
 }
 
-/// A login method. The connection is not encrypted, so there is none that sends the password itself.
+/// Starts the authentication plugin that the server asks for. Refuses the plugin that sends the password in clear text,
+/// because the connection is not encrypted.
 fn method(plugin: &AuthPlugin<'_>) -> Result<AuthProc, ProbeError> {
     let known = AuthProc::init(plugin).ok().filter(|_| *plugin != AuthPlugin::MysqlClearPassword);
     known.ok_or_else(|| unsupported(plugin))
 }
 
-/// The server may be fine, so this is no result.
+/// The error for an authentication plugin that probes cannot use. The server may be healthy, so this does not count
+/// against it.
 fn unsupported(plugin: &AuthPlugin<'_>) -> ProbeError {
     let name = String::from_utf8_lossy(plugin.as_bytes());
     ProbeError::Node(format!("MySQL: health checks do not have the login method {name} of this user"))
@@ -185,6 +196,7 @@ impl From<LoginError> for ProbeError {
     }
 }
 
+/// Answers the greeting and the further challenges of the server, until the server accepts or denies the user.
 async fn log_in(
     server: &mut Conversation,
     greeting: &HandshakePacket<'_>,
@@ -203,7 +215,8 @@ async fn log_in(
             | CapabilityFlags::CLIENT_SECURE_CONNECTION
             | CapabilityFlags::CLIENT_PLUGIN_AUTH);
     let version = greeting.server_version_parsed().unwrap_or((8, 0, 0));
-    let (user, database) = (Some(login.user.as_bytes()), None::<&[u8]>);
+    let user = Some(login.user.as_bytes());
+    let database = None::<&[u8]>;
     let response =
         HandshakeResponse::new(Some(proof), version, user, database, Some(plugin.borrow()), flags, None, 1 << 24);
     let mut bytes = Vec::new();
@@ -218,12 +231,15 @@ async fn log_in(
             [ERROR, ..] => return Err(refused(&packet, true).into()),
             [END, ..] => {
                 let other = AuthSwitchRequest::deserialize((), &mut ParseBuf(&packet)).map_err(unreadable)?;
-                (plugin, scramble) = (other.auth_plugin().into_owned(), other.plugin_data().to_vec());
+                plugin = other.auth_plugin().into_owned();
+                scramble = other.plugin_data().to_vec();
                 method = self::method(&plugin)?;
                 // The server waits for a packet, even if there is no password.
                 Some(answer(&mut method, &plugin, &scramble, &scramble)?.unwrap_or_default())
             }
-            [MORE, challenge @ ..] => answer(&mut method, &plugin, &scramble, challenge)?,
+            [MORE, challenge @ ..] if challenge.len() <= CHALLENGE_BYTES => {
+                answer(&mut method, &plugin, &scramble, challenge)?
+            }
             _ => return Err(unreadable(()).into()),
         };
         if let Some(next) = next {
@@ -242,14 +258,15 @@ async fn query(server: &mut Conversation, command: &str) -> Result<(), ProbeErro
         ERROR => return Err(refused(&first, true)),
         _ => {}
     }
-    let (mut ends, asks) = (0, command.to_ascii_lowercase().contains("read_only"));
+    let mut ends = 0;
+    let asks_read_only = command.to_ascii_lowercase().contains("read_only");
     for _ in 0..PACKETS {
         let packet = server.read().await?;
         match packet[0] {
             ERROR => return Err(refused(&packet, true)),
             // One behind the names of the columns, and one behind the rows.
             END if packet.len() < 9 => ends += 1,
-            _ if ends == 1 && asks && (packet.ends_with(b"\x02ON") || packet.ends_with(b"\x011")) => {
+            _ if ends == 1 && asks_read_only && (packet.ends_with(b"\x02ON") || packet.ends_with(b"\x011")) => {
                 return Err(ProbeError::certain("MySQL: the server is read-only"));
             }
             _ => {}

@@ -34,11 +34,13 @@ impl FromStr for ProbeTargets {
 }
 
 impl ProbeTargets {
-    /// The default of a node that listens on `host`.
+    /// The default for a node that listens on `host`. If other machines can register instances, they must not be able
+    /// to direct probes at the node's own machine.
     pub fn default_for(host: IpAddr) -> Self {
         if host.is_loopback() { Self::All } else { Self::Remote }
     }
 
+    /// Whether a probe may connect to this address.
     pub(super) fn allows(self, ip: IpAddr) -> bool {
         match (self, ip.to_canonical()) {
             (Self::All, _) => true,

@@ -17,7 +17,8 @@ pub(super) struct NodeFiles {
 }
 
 impl NodeFiles {
-    /// Finds them in a directory. An error says what is wrong with it.
+    /// Finds the only `NAME.key` in `dir` other than `ca.key`, and derives the paths `NAME.pem` and `ca.pem`, which
+    /// need not exist. Fails with a message for the operator if there is no such key, or several.
     pub(super) fn find(dir: &Path) -> Result<Self, String> {
         let unreadable = |cause| format!("cannot read {}: {cause}", dir.display());
         let mut keys = Vec::new();
@@ -41,7 +42,8 @@ impl NodeFiles {
     }
 }
 
-/// The files for connections between nodes, or `None` if there are none. An error names the missing setting.
+/// Combines `peer_certificate`, `peer_key` and `peer_ca`. `None` if none is set. If only some are, the error has the
+/// name of one that is set, and says which is missing.
 pub(super) fn peer_files(given: RawTlsFiles) -> Result<Option<TlsFiles>, (&'static str, String)> {
     let needs = |setting, missing: &str| Err((setting, format!("needs {missing}; `roster cert` creates all files")));
     match (given.certificate, given.key, given.client_ca) {

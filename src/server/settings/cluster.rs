@@ -32,12 +32,14 @@ pub struct ClusterSettings {
 }
 
 impl ClusterSettings {
-    /// Whether other nodes must prove that they belong to the cluster.
+    /// Whether a secret or a certificate is set, with which other nodes must prove that they belong to the cluster.
     pub(crate) fn is_protected(&self) -> bool {
         self.secret.is_some() || self.tls.is_some()
     }
 
-    /// Checks the settings for a change of the protection. An error names the setting, and says what to do.
+    /// Checks the settings for a rolling change of credentials: `peer_previous_secret` needs a new secret or
+    /// certificates, and `peer_tls_optional` needs both certificates and a secret. An error names the setting, and says
+    /// what to do.
     pub(super) fn check_transition(&self) -> Result<(), (&'static str, String)> {
         if self.previous_secret.is_some() && !self.is_protected() {
             Err(("peer_previous_secret", "also set the new peer_secret, or certificates".into()))
@@ -50,7 +52,8 @@ impl ClusterSettings {
         }
     }
 
-    /// Checks that strangers cannot join the cluster. An error says what to do.
+    /// Fails, with advice, if strangers could join: other nodes are configured, the listening address `host` is not
+    /// loopback, and there is neither a secret nor a certificate.
     pub(super) fn check_protection(&self, host: IpAddr) -> Result<(), String> {
         let has_others = self.peers.len() > 1 || !self.join.is_empty();
         if !has_others || host.is_loopback() || self.is_protected() {
@@ -211,7 +214,8 @@ impl<'de, T: FromStr<Err: fmt::Display>> de::Visitor<'de> for ListReader<T> {
     }
 }
 
-/// Checks main addresses of nodes. The error says what is wrong.
+/// Fails, with a message for the operator, if a main address is listed twice, or its port leaves no room for the gRPC
+/// and cluster ports above it.
 pub(super) fn check_addresses(addresses: &[HostPort]) -> Result<(), String> {
     for (position, address) in addresses.iter().enumerate() {
         if address.port > u16::MAX - PEER_OFFSET {

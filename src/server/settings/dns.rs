@@ -16,7 +16,8 @@ pub(super) struct RawDnsSettings {
 }
 
 impl RawDnsSettings {
-    /// The settings of the DNS server, if there is one. An error names the setting and says what is wrong.
+    /// Validates the DNS settings, even if DNS is off. Returns `None` if it is off (port 0). An error names the setting
+    /// and says what is wrong.
     pub(super) fn check(self) -> Result<Option<DnsSettings>, (&'static str, String)> {
         if self.namespaces.is_empty() {
             return Err(("dns_namespaces", "must not be empty; set dns to 0 to turn DNS off".to_owned()));

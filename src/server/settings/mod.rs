@@ -14,7 +14,7 @@ mod raw_test;
 mod sources;
 mod tls;
 
-use std::{net::IpAddr, path::PathBuf, time::Duration};
+use std::{net::IpAddr, path::PathBuf, sync::Arc, time::Duration};
 
 pub use cluster::{ClusterSettings, MemberRoute, RouteError, RoutedMember, SecretError, SecretSetting};
 pub(crate) use cluster::{ListSetting, OptionalSetting};
@@ -24,6 +24,7 @@ use roster_auth as auth;
 use roster_bridge::KubernetesScope;
 use roster_cluster::raft;
 use roster_engine::node;
+use roster_model::NamespaceQuotas;
 use roster_ops::recorder::RecorderSettings;
 use roster_runtime::{connection, probe::ProbeTargets};
 pub(crate) use sources::SettingsError;
@@ -73,6 +74,8 @@ pub struct ServerSettings {
     pub dns: Option<DnsSettings>,
     /// When the node stops, it closes its connections gradually over this time.
     pub shutdown_grace: Duration,
+    /// How many instances and configs each namespace may have.
+    pub quotas: Arc<NamespaceQuotas>,
     /// The pause between two rounds of automatic rebalancing. None if it is off.
     pub rebalance_interval: Option<Duration>,
 }

@@ -6,6 +6,7 @@ use std::{
     net::IpAddr,
     ops::RangeInclusive,
     path::{Path, PathBuf},
+    sync::Arc,
     time::Duration,
 };
 
@@ -19,7 +20,9 @@ use roster_auth::AuthMode;
 use roster_bridge::KubernetesScope;
 use roster_cluster::raft;
 use roster_engine::{configs::ConfigLimits, distro::LeaseSettings, membership::MemberSettings, node, push, registry};
-use roster_model::{ClusterVersion, ContextPath, DEFAULT_NAMESPACE, HostPort, Millis, PEER_OFFSET, limits};
+use roster_model::{
+    ClusterVersion, ContextPath, DEFAULT_NAMESPACE, HostPort, Millis, NamespaceQuotas, PEER_OFFSET, QuotaTable, limits,
+};
 use roster_ops::recorder::RecorderSettings;
 use roster_runtime::{
     connection::{self, Limits, Liveness},
@@ -52,7 +55,7 @@ pub enum LogFormat {
 /// For limits of memory. With 0 everything would be refused.
 const BYTES: RangeInclusive<usize> = 1..=usize::MAX / 4;
 
-/// How the help names a value of this type.
+/// The placeholder in `--help`, such as `TIME` or `PATH`, for a setting whose Rust type is spelled `kind`.
 fn value_name(kind: &str) -> &'static str {
     let names = [("List", "LIST"), ("Duration", "TIME"), ("PathBuf", "PATH"), ("bool", "BOOL"), ("Mode", "MODE")];
     let other = if kind.starts_with('u') { "N" } else { "TEXT" };
@@ -152,8 +155,8 @@ settings! {
     peer_heartbeat: DurationSetting = DurationSetting(Duration::from_millis(500)), SHORT_POSITIVE;
     /// Suspect a node after this long without a heartbeat [default: 2s]
     peer_suspect: DurationSetting = DurationSetting(Duration::from_secs(2)), SHORT_POSITIVE;
-    /// While starting, wait at most this long for the instances that other nodes know [default: 35s]
-    loading_limit: DurationSetting = DurationSetting(Duration::from_secs(35));
+    /// While starting, wait at most this long for the instances that other nodes know [default: 55s]
+    loading_limit: DurationSetting = DurationSetting(Duration::from_secs(55));
     /// Timeout for changes of persistent instances; SDKs give up after 3s [default: 2500ms]
     write_deadline: DurationSetting = DurationSetting(Duration::from_millis(2_500)), SHORT_POSITIVE;
     /// Interval between heartbeats of the Raft leader [default: 200ms]
@@ -181,7 +184,8 @@ settings! {
     /// Addresses for health checks: loopback, remote (all but loopback and link-local ones) or all [default: all if host is a
     /// loopback address, otherwise remote]
     probe_targets: OptionalSetting<ProbeTargets> = OptionalSetting(None);
-    /// Bridge the Services with the label roster/bridge=true in these Kubernetes namespaces; * for all [default: none]
+    /// Bridge the Services with the label roster/bridge=true in these Kubernetes namespaces; * for all. pay=prod+test maps one to
+/// namespaces of Roster [default: none]
     kubernetes_namespaces: OptionalSetting<KubernetesScope> = OptionalSetting(None);
     /// Remove a service from lists after it had no instances for this long [default: 1m]
     empty_service_expiry: DurationSetting = DurationSetting(Duration::from_secs(60));
@@ -233,6 +237,10 @@ settings! {
     config_bytes: usize = limits::CONFIG_BYTES, 1..=limits::CONFIG_BYTES;
     /// Limit for all configs together, in bytes; former versions take up to 64 MiB more [default: 268435456]
     config_total_bytes: usize = 256 * 1024 * 1024, BYTES;
+    /// Limits for the instances of namespaces, such as shop=50000,*=10000; * is each other namespace [default: none]
+    instance_quota: OptionalSetting<QuotaTable> = OptionalSetting(None);
+    /// Limits for the configs of namespaces, in the same form [default: none]
+    config_quota: OptionalSetting<QuotaTable> = OptionalSetting(None);
     /// Size of the cache for encoded instance lists, in bytes [default: 67108864]
     encoded_bytes: usize = 64 * 1024 * 1024;
 
@@ -298,11 +306,14 @@ fn millis(span: DurationSetting) -> Millis {
     span.0.as_millis() as Millis
 }
 
+/// Fails with the name of the setting and its problem if `wrong` is true.
 fn refuse(wrong: bool, setting: &'static str, problem: &str) -> Result<(), (&'static str, String)> {
     if wrong { Err((setting, problem.to_owned())) } else { Ok(()) }
 }
 
 impl CompleteSettings {
+    /// Checks the rules beyond the range of each value, mostly those between settings. An error names the first wrong
+    /// setting and its problem.
     fn check_relations(&self) -> Result<(), (&'static str, String)> {
         refuse(
             self.port > u16::MAX - PEER_OFFSET,
@@ -331,6 +342,8 @@ impl CompleteSettings {
         self.check_cluster()
     }
 
+    /// Checks the addresses, the name and the timeouts of the cluster, and that `peers` and `join` are not both set. An
+    /// error names the first wrong setting and its problem.
     fn check_cluster(&self) -> Result<(), (&'static str, String)> {
         check_addresses(&self.peers.0).map_err(|problem| ("peers", problem))?;
         check_addresses(self.advertise.0.as_slice()).map_err(|problem| ("advertise", problem))?;
@@ -359,7 +372,9 @@ impl CompleteSettings {
         )
     }
 
-    /// Uses the files in the directory `certificates` where no others are set.
+    /// Fills in the TLS files from the directory `certificates`, if that is set: those for clients unless
+    /// `tls_certificate` or `tls_key` is set, and those for nodes unless `peer_certificate`, `peer_key` or `peer_ca` is
+    /// set.
     fn find_certificates(&mut self) -> Result<(), (&'static str, String)> {
         let Some(dir) = self.certificates.0.take() else { return Ok(()) };
         let none = |files: &[&OptionalSetting<PathBuf>]| files.iter().all(|file| file.0.is_none());
@@ -379,6 +394,8 @@ impl CompleteSettings {
         Ok(())
     }
 
+    /// Moves the TLS settings for clients out of `self`, and validates them. `None` if TLS is off. An error names the
+    /// setting and its problem.
     fn tls(&mut self) -> Result<Option<TlsSettings>, (&'static str, String)> {
         let files = RawTlsFiles {
             certificate: self.tls_certificate.0.take(),
@@ -388,6 +405,8 @@ impl CompleteSettings {
         TlsSettings::new(files, self.tls.0, self.tls_client_certificate_required)
     }
 
+    /// Moves the cluster settings out of `self`, and checks that their secrets and certificates are complete and keep
+    /// strangers out. An error names the setting and its problem.
     fn cluster(&mut self) -> Result<ClusterSettings, (&'static str, String)> {
         let files = RawTlsFiles {
             certificate: self.peer_certificate.0.take(),
@@ -409,6 +428,8 @@ impl CompleteSettings {
         cluster.check_transition().map(|()| cluster)
     }
 
+    /// Moves the DNS settings out of `self`, and validates them. `None` if DNS is off. An error names the setting and
+    /// its problem.
     fn dns(&mut self) -> Result<Option<DnsSettings>, (&'static str, String)> {
         let given = RawDnsSettings {
             port: self.dns,
@@ -420,6 +441,7 @@ impl CompleteSettings {
         given.check()
     }
 
+    /// The settings of the flight recorder. `None` if it is off, because its size or its age is 0.
     fn recorder(&self) -> Option<RecorderSettings> {
         let settings = RecorderSettings { bytes: self.recorder_bytes, age: self.recorder_age.0 };
         Some(settings).filter(|settings| settings.bytes > 0 && !settings.age.is_zero())
@@ -434,12 +456,15 @@ impl CompleteSettings {
         }
     }
 
+    /// The default leases of each SDK, overridden by the configured ones. A default reconnect lease is capped at the
+    /// node lease; a configured one is not.
     fn leases(&self) -> LeaseSettings {
         let node = override_leases(LeaseSettings::DEFAULT.node, &self.node_lease.0);
         let reconnect = override_leases(LeaseSettings::DEFAULT.reconnect.at_most(&node), &self.reconnect_lease.0);
         LeaseSettings { node, reconnect, heartbeat: millis(self.heartbeat_lease) }
     }
 
+    /// The Raft settings. The election timeout ranges from `raft_election` to 1.5 times that.
     fn raft(&self) -> raft::RaftSettings {
         raft::RaftSettings {
             write_deadline: self.write_deadline.0,
@@ -452,13 +477,15 @@ impl CompleteSettings {
         }
     }
 
+    /// Builds the final settings from values that are already validated. `auth` and `probe_targets` get their defaults
+    /// here, which depend on `host`. `dns` is left `None`, for the caller to set.
     fn into_settings(mut self, tls: Option<TlsSettings>, cluster: ClusterSettings) -> ServerSettings {
         let limit = |limit: usize| (limit > 0).then_some(limit);
         let (recorder, registry, raft, leases) = (self.recorder(), self.registry(), self.raft(), self.leases());
         ServerSettings {
             recorder,
             probe_targets: self.probe_targets.0.unwrap_or(ProbeTargets::default_for(self.host)),
-            kubernetes: self.kubernetes_namespaces.0.take().filter(|scope| !scope.0.is_empty()),
+            kubernetes: self.kubernetes_namespaces.0.take().filter(|scope| !scope.watched().is_empty()),
             cluster,
             auth: self.auth.0.unwrap_or(if self.host.is_loopback() { AuthMode::Off } else { AuthMode::On }),
             admin_password: self.admin_password.0.take(),
@@ -515,6 +542,10 @@ impl CompleteSettings {
             http_idle: self.http_idle.0,
             dns: None,
             shutdown_grace: self.shutdown_grace.0,
+            quotas: Arc::new(NamespaceQuotas {
+                instances: self.instance_quota.0.unwrap_or_default(),
+                configs: self.config_quota.0.unwrap_or_default(),
+            }),
             rebalance_interval: Some(self.rebalance_interval.0).filter(|interval| !interval.is_zero()),
         }
     }

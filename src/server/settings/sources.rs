@@ -36,6 +36,8 @@ enum GivenValue {
 }
 
 impl GivenValue {
+    /// Converts the value to the type of its setting. The text of an environment variable is tried as TOML first, and
+    /// then as a plain string.
     fn parse<T: DeserializeOwned>(self) -> Result<T, toml::de::Error> {
         let text = match self {
             Self::Typed(value) => return T::deserialize(value),
@@ -55,6 +57,8 @@ impl GivenValue {
 }
 
 impl SettingSources {
+    /// Adds the values of a TOML settings file. Fails if it cannot be read or parsed; names and types are checked
+    /// later.
     pub(super) fn add_file(&mut self, path: &Path) -> Result<(), SettingsError> {
         let refused = |problem: &dyn Display| error("config", &format!("the file {}", path.display()), problem);
         let text = fs::read_to_string(path).map_err(|fault| refused(&fault))?;
@@ -64,6 +68,8 @@ impl SettingSources {
         Ok(())
     }
 
+    /// Adds each variable `ROSTER_NAME` as the setting `name`, in place of a value from the file. Skips the variables
+    /// of other commands.
     pub(super) fn add_environment(&mut self) {
         for (variable, text) in env::vars_os() {
             let (variable, text) = (variable.to_string_lossy(), text.to_string_lossy());
@@ -75,7 +81,8 @@ impl SettingSources {
         }
     }
 
-    /// The value of a setting: from its flag, or else from the environment or the file.
+    /// The value of a setting: `flag` if it is given, or else from the environment or the file. `None` if none has it.
+    /// Consumes the stored value, so that [`Self::unread`] finds unknown names. Fails if it cannot be parsed.
     pub(super) fn read<T: DeserializeOwned>(
         &mut self,
         name: &str,
@@ -102,16 +109,19 @@ impl SettingSources {
         Err(self.error(name, &format_args!("must be at least {} and at most {}", range.start(), range.end())))
     }
 
-    /// A setting that was given but not read, so there is no such setting.
+    /// The first name whose value [`Self::read`] has not consumed. After all settings are read, that is an unknown
+    /// setting.
     pub(super) fn unread(&self) -> Option<&str> {
         self.0.iter().find_map(|(name, (value, _))| value.is_some().then_some(name.as_str()))
     }
 
+    /// Builds the error for a setting, which names the flag, variable or file that its value came from.
     pub(super) fn error(&self, setting: &str, problem: &dyn Display) -> SettingsError {
         error(setting, self.0.get(setting).map_or("the defaults", |(_, origin)| origin), problem)
     }
 }
 
+/// Builds the error for a setting, with `problem` on one line and without the TOML parser's excerpt of the file.
 fn error(setting: &str, origin: &str, problem: &dyn Display) -> SettingsError {
     // The TOML parser prints the wrong line with markers below it. Only its message and position are kept.
     let problem = problem.to_string();

@@ -1,5 +1,5 @@
-//! Tells operators why clients cannot connect with TLS, and what to do. The clients themselves only say that they are not
-//! connected.
+//! Tells operators why clients cannot connect with TLS, and what to do. The clients themselves only say that they are
+//! not connected.
 
 use std::{io, net::SocketAddr};
 
@@ -26,7 +26,7 @@ pub(super) enum Problem {
 }
 
 impl Problem {
-    /// The problem behind a failed handshake. `None` if there is nothing to do about it.
+    /// Classifies the error of a failed TLS handshake. `None` if there is no advice for the operator.
     pub(super) fn of(error: &Error) -> Option<Self> {
         use AlertDescription as Alert;
         match error {

@@ -1,5 +1,5 @@
-//! TLS on the ports for clients, and renewed certificates for all ports. The same port takes clients with and without TLS: the
-//! first byte of a client decides.
+//! TLS on the ports for clients, and renewed certificates for all ports. The same port takes clients with and without
+//! TLS: the first byte of a client decides.
 
 mod failures;
 mod renewal;
@@ -30,11 +30,11 @@ pub(super) type ClientStream = Either<TcpStream, Box<TlsStream<TcpStream>>>;
 /// The first byte of each TLS connection. No HTTP request begins with it.
 const TLS_HANDSHAKE: u8 = 0x16;
 /// Time limit for a handshake. It usually takes milliseconds.
-const HANDSHAKE: Duration = Duration::from_secs(10);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Limit for handshakes in progress. Each may use 64 KiB.
-const HANDSHAKES: usize = 16_384;
+const MAX_HANDSHAKES: usize = 16_384;
 /// A refused client has this long to read why.
-const REFUSAL: Duration = Duration::from_secs(1);
+const REFUSAL_TIMEOUT: Duration = Duration::from_secs(1);
 /// At most this much of a refused request is read.
 const REFUSED_BYTES: u64 = 64 * 1024;
 
@@ -54,7 +54,8 @@ pub(super) struct ClientTls {
 }
 
 impl ClientTls {
-    /// Loads the certificate, if TLS is on. `address` is the main address of this node.
+    /// Loads the certificate for clients, and returns the acceptor with the watcher that reloads its files. `None` if
+    /// TLS is off. Warns if the certificate does not cover `address`, the main address of this node.
     pub(super) fn load(
         settings: &ServerSettings,
         runtime: &Arc<Runtime>,
@@ -66,7 +67,7 @@ impl ClientTls {
             settings: tls.clone(),
             silence: settings.connection.setup_deadline,
             current: RwLock::new(acceptor(tls, &credentials)?),
-            handshakes: FairLimit::new(HANDSHAKES),
+            handshakes: FairLimit::new(MAX_HANDSHAKES),
             failures: LogLimit::default(),
         });
         let port = Port::Clients { tls: tls.clone(), address: address.clone() };
@@ -80,7 +81,8 @@ impl ClientTls {
         Ok(())
     }
 
-    /// Waits for the first byte of a client, and does the handshake if it is TLS. `None` if the client is refused.
+    /// Peeks at the first byte of a client, and does the handshake if it is TLS. Otherwise returns the plain stream.
+    /// `None` if the client stays silent, the handshake fails, or it lacks TLS on a TLS-only port.
     pub(super) async fn accept(&self, stream: TcpStream, peer: SocketAddr) -> Option<ClientStream> {
         let mut first = [0];
         match timeout(self.silence, stream.peek(&mut first)).await {
@@ -92,15 +94,17 @@ impl ClientTls {
         }
         if !self.settings.accepts_plain {
             // An error means that the client did not wait for the reason.
-            let _ = timeout(REFUSAL, self.refuse_plain(stream, peer)).await;
+            let _ = timeout(REFUSAL_TIMEOUT, self.refuse_plain(stream, peer)).await;
             return None;
         }
         Some(Either::Left(stream))
     }
 
+    /// Does the TLS handshake with a client. Returns `None` if it fails, times out, or is cancelled to make room for
+    /// others. Failures that an operator can fix are logged with advice.
     async fn handshake(&self, stream: TcpStream, peer: SocketAddr) -> Option<Box<TlsStream<TcpStream>>> {
         let acceptor = self.current.read().clone();
-        let handshake = timeout(HANDSHAKE.min(self.silence), Box::pin(acceptor.accept(stream)));
+        let handshake = timeout(HANDSHAKE_TIMEOUT.min(self.silence), Box::pin(acceptor.accept(stream)));
         match self.handshakes.run(peer.ip().into(), handshake).await?.ok()? {
             Ok(stream) => Some(Box::new(stream)),
             Err(error) => {
@@ -113,6 +117,8 @@ impl ClientTls {
         }
     }
 
+    /// Turns away a client without TLS on a TLS-only port. Logs the problem, and tells an HTTP/1.1 client to use
+    /// `https://`.
     async fn refuse_plain(&self, mut stream: TcpStream, peer: SocketAddr) -> io::Result<()> {
         let mut start = [0; 4];
         stream.read_exact(&mut start).await?;
@@ -130,6 +136,7 @@ impl ClientTls {
     }
 }
 
+/// Builds the TLS acceptor for clients from a loaded certificate.
 fn acceptor(settings: &TlsSettings, credentials: &TlsCredentials) -> Result<TlsAcceptor, TlsError> {
     let config = credentials.server(settings.requires_certificate);
     let unusable = |cause| TlsError::Unusable { path: settings.files.certificate.clone(), cause };

@@ -13,7 +13,7 @@ use roster_runtime::{Runtime, metrics::names, propagate_panic};
 use crate::server::tls::ClientTls;
 
 /// Interval between checks for renewed files.
-const CHECK: Duration = Duration::from_secs(2);
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 /// In its last days a certificate causes a warning each day.
 const LAST_DAYS: u64 = 14;
@@ -41,6 +41,7 @@ impl Port {
         }
     }
 
+    /// Makes this port use a renewed certificate for new connections.
     fn renew(&self, credentials: &TlsCredentials) -> Result<(), TlsError> {
         match self {
             Self::Clients { tls, .. } => tls.renew(credentials),
@@ -78,17 +79,20 @@ pub(crate) struct CertificateWatch {
 }
 
 impl CertificateWatch {
+    /// Creates the watcher for a certificate that was just loaded. Logs the certificate, and exports its expiry as a
+    /// metric.
     pub(super) fn new(port: Port, renewal: Renewal, credentials: &TlsCredentials, runtime: Arc<Runtime>) -> Self {
         let mut watch = Self { port, renewal, runtime, expires: Duration::ZERO, warned: None };
         watch.announce(credentials);
         watch
     }
 
-    /// Loads the certificate again whenever its files change. Never completes.
+    /// Reloads the certificate whenever its files change, and warns before it expires. Unusable files are logged and
+    /// recorded in `ops`, and the old certificate stays in use. Never completes.
     pub(crate) async fn run(mut self, ops: Arc<Ops>) {
         loop {
             self.warn_of_expiry();
-            tokio::time::sleep(CHECK).await;
+            tokio::time::sleep(CHECK_INTERVAL).await;
             let mut renewal = self.renewal;
             let checked = tokio::task::spawn_blocking(move || {
                 let found = renewal.check();
@@ -117,9 +121,11 @@ impl CertificateWatch {
         }
     }
 
-    /// Reports a certificate that is used from now on.
+    /// Logs a newly loaded certificate, and exports its expiry as a metric. Warns if a certificate for clients does not
+    /// cover the node's address.
     fn announce(&mut self, credentials: &TlsCredentials) {
-        (self.expires, self.warned) = (credentials.expires(), None);
+        self.expires = credentials.expires();
+        self.warned = None;
         let users = self.port.users();
         gauge!(names::CERTIFICATE_EXPIRY, "users" => users).set(self.expires.as_secs_f64());
         tracing::info!(expires = %date(self.expires), "loaded the certificate for {users}");
@@ -132,18 +138,20 @@ impl CertificateWatch {
         }
     }
 
+    /// Logs a warning once a day during the last days before the certificate expires.
     fn warn_of_expiry(&mut self) {
         let now = Duration::from_millis(self.runtime.clock().now().wall);
         let days = self.expires.saturating_sub(now).as_secs() / DAY.as_secs();
         if days < LAST_DAYS && self.warned != Some(days) {
             self.warned = Some(days);
-            let (users, expires) = (self.port.users(), date(self.expires));
+            let users = self.port.users();
+            let expires = date(self.expires);
             tracing::warn!("the certificate for {users} is only valid until {expires}; renew its files");
         }
     }
 }
 
-/// The day of a time since 1970.
+/// Formats a time since 1970 as in RFC 3339, or as `never` if it is out of range.
 fn date(time: Duration) -> String {
     let time = std::time::UNIX_EPOCH.checked_add(time);
     time.map_or_else(|| "never".to_owned(), |time| humantime::format_rfc3339_seconds(time).to_string())

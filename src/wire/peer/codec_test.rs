@@ -107,21 +107,21 @@ fn heartbeat() -> impl Strategy<Value = Heartbeat> {
     let phases = prop_oneof![Just(Phase::Loading), Just(Phase::Serving), Just(Phase::Leaving)];
     let regards = prop_oneof![Just(MemberState::Up), Just(MemberState::Suspect), Just(MemberState::Down)];
     let life = (node(), any::<u64>()).prop_map(|(node, since)| Incarnation { node, since });
-    let known = (text(), prop::option::of(life), any::<bool>()).prop_map(|(address, life, told)| MemberGossip {
+    let known = (text(), prop::option::of(life), any::<bool>()).prop_map(|(address, life, is_relayed)| MemberGossip {
         address: address.into(),
-        life,
-        told,
+        incarnation: life,
+        is_relayed,
     });
     let known = prop::collection::vec(known, 0..3);
     let lacks = prop::collection::vec(text().prop_map(Into::into), 0..3);
     (any::<[u64; 4]>(), phases, prop::collection::vec(node(), 0..4), regards, lacks, known, any::<u64>()).prop_map(
-        |([time, steady, wall, stale_for], phase, missed, regard, lacks, known, status_digest)| Heartbeat {
+        |([time, steady, wall, stale_for], phase, missed, receiver_state, lacks, known, status_digest)| Heartbeat {
             time,
             steady: SteadyTime(steady),
             wall,
             phase,
             missed,
-            regard,
+            receiver_state,
             lacks,
             known,
             status_digest,
@@ -307,7 +307,7 @@ fn version_3_reads_for_ever() {
         wall: 0,
         phase: Phase::Loading,
         missed: vec![NodeId(1 << 64 | 2)],
-        regard: MemberState::Suspect,
+        receiver_state: MemberState::Suspect,
         lacks: Vec::new(),
         known: Vec::new(),
         status_digest: 0,
@@ -364,7 +364,7 @@ fn what_cannot_be_is_refused() {
     };
     assert_eq!(refused(&no_batch), beating, "whoever took that client over ended");
     assert_eq!(refused(&|state| state.version = None), "a version is missing or unknown");
-    assert_eq!(refused(&|state| state.owner = None), "a life is missing or unknown");
+    assert_eq!(refused(&|state| state.owner = None), "an incarnation is missing or unknown");
     let stranger = |state: &mut proto::PublicationState| {
         state.version.as_mut().expect("a version").node = Some(crate::peer::encode_node(NodeId(9)));
     };

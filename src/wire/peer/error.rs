@@ -4,22 +4,22 @@ use compact_str::CompactString;
 use roster_model::{ClientId, ParamError, limits};
 use thiserror::Error;
 
-/// Why a message of another node is not taken.
+/// Why a message from another node is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum MessageError {
-    /// A part that all messages of its kind have, or a kind this version does not know.
+    /// A required field is missing, or has a kind that this version does not know.
     #[error("{0} is missing or unknown")]
     Missing(&'static str),
     /// A value outside its range.
     #[error("{0} is out of range")]
     Range(&'static str),
-    /// More bytes than any client could have said, or not the number there must be.
+    /// A field is longer than any client could have sent, or does not have its fixed length.
     #[error("{0} has a wrong length: {1} bytes")]
     Length(&'static str, usize),
-    /// A service that cannot be.
+    /// The name of a service is illegal.
     #[error(transparent)]
     Name(#[from] ParamError),
-    /// More than any node says at once.
+    /// A list has more entries than a node sends in one message.
     #[error("there are {1} {0}, which is more than any node says at once")]
     TooMany(&'static str, usize),
     /// Only one instance can beat, and only for a client that is known by its address.
@@ -28,12 +28,13 @@ pub enum MessageError {
     /// Only the owner of a publication makes its versions.
     #[error("a version was not made by the owner of its publication")]
     Version,
-    /// What is left to be generated never leaves the node that generates it.
+    /// An instance id is still pending. The owner must generate it before replicating the instance.
     #[error("an instance is published without its id")]
     IdNotGenerated,
 }
 
-/// A text of a client: none is longer than the longest message of one.
+/// Copies a text from a peer's message. Fails if it is longer than any client could have sent; `what` names the field
+/// in the error.
 pub(super) fn text(what: &'static str, text: &str) -> Result<CompactString, MessageError> {
     if text.len() > limits::MESSAGE_BYTES {
         return Err(MessageError::Length(what, text.len()));
@@ -41,12 +42,13 @@ pub(super) fn text(what: &'static str, text: &str) -> Result<CompactString, Mess
     Ok(text.into())
 }
 
-/// No more of something than a node says in one message.
-pub(super) fn at_most(most: usize, what: &'static str, count: usize) -> Result<(), MessageError> {
-    if count > most { Err(MessageError::TooMany(what, count)) } else { Ok(()) }
+/// Fails if a list in a peer's message has more than `limit` entries; `what` names them in the error.
+pub(super) fn at_most(limit: usize, what: &'static str, count: usize) -> Result<(), MessageError> {
+    if count > limit { Err(MessageError::TooMany(what, count)) } else { Ok(()) }
 }
 
-/// The id of a client that publishes ephemeral instances: others are not replicated from node to node.
+/// Reads a client id from a peer's message. Fails if it is empty or too long, or names the publisher of a persistent
+/// instance, because Distro does not replicate those.
 pub fn decode_client(id: &str) -> Result<ClientId, MessageError> {
     if id.is_empty() || id.len() > limits::MESSAGE_BYTES {
         return Err(MessageError::Length("a client's id", id.len()));

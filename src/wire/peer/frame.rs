@@ -8,7 +8,7 @@ use roster_model::{HybridTime, PublicationId, SteadyTime, Version, limits};
 use crate::{
     peer::{
         Bucket, BucketContents, DIGEST_BUCKETS, Digest, Heartbeat, MemberGossip, MemberState, Message, MessageError,
-        Phase, decode_client, decode_life, encode_life,
+        Phase, decode_client, decode_incarnation, encode_incarnation,
         error::{at_most, text},
         health_status::{decode_status, encode_status},
         state::{
@@ -23,7 +23,7 @@ type FrameMessage = proto::frame::Message;
 /// A bucket: its count and its sum.
 const BUCKET_BYTES: usize = 12;
 
-/// A message as a frame.
+/// Converts a message to the protobuf frame that is sent to another node.
 pub fn encode(message: &Message) -> proto::Frame {
     let kind = match message {
         Message::Heartbeat(heartbeat) => FrameMessage::Heartbeat(encode_heartbeat(heartbeat)),
@@ -57,7 +57,7 @@ pub fn encode(message: &Message) -> proto::Frame {
     proto::Frame { message: Some(kind) }
 }
 
-/// A frame as a message.
+/// Reads a frame from another node, and validates its fields and the lengths of its lists.
 pub fn decode(frame: proto::Frame) -> Result<Message, MessageError> {
     Ok(match frame.message.ok_or(MessageError::Missing("a message"))? {
         FrameMessage::Heartbeat(heartbeat) => Message::Heartbeat(decode_heartbeat(&heartbeat)?),
@@ -92,9 +92,9 @@ pub fn decode(frame: proto::Frame) -> Result<Message, MessageError> {
         }
         FrameMessage::ConnectionBroke(broke) => Message::ConnectionBroke(decode_client(&broke.client)?),
         FrameMessage::LeaveTaken(_) => Message::LeaveTaken,
-        FrameMessage::HealthStatuses(told) => {
-            at_most(limits::HEALTH_STATUSES, "health statuses", told.statuses.len())?;
-            Message::HealthStatuses(told.statuses.into_iter().map(decode_status).collect::<Result<_, _>>()?)
+        FrameMessage::HealthStatuses(reported) => {
+            at_most(limits::HEALTH_STATUSES, "health statuses", reported.statuses.len())?;
+            Message::HealthStatuses(reported.statuses.into_iter().map(decode_status).collect::<Result<_, _>>()?)
         }
     })
 }
@@ -105,7 +105,7 @@ fn encode_heartbeat(heartbeat: &Heartbeat) -> proto::Heartbeat {
         Phase::Serving => proto::Phase::Serving,
         Phase::Leaving => proto::Phase::Leaving,
     };
-    let regard = match heartbeat.regard {
+    let receiver_state = match heartbeat.receiver_state {
         MemberState::Up => proto::MemberState::Up,
         MemberState::Suspect => proto::MemberState::Suspect,
         MemberState::Down => proto::MemberState::Down,
@@ -116,7 +116,7 @@ fn encode_heartbeat(heartbeat: &Heartbeat) -> proto::Heartbeat {
         wall: heartbeat.wall,
         phase: phase.into(),
         missed: heartbeat.missed.iter().map(|node| encode_node(*node)).collect(),
-        regard: regard.into(),
+        receiver_state: receiver_state.into(),
         lacks: heartbeat.lacks.iter().map(ToString::to_string).collect(),
         known: heartbeat.known.iter().map(encode_gossip).collect(),
         status_digest: heartbeat.status_digest,
@@ -124,10 +124,16 @@ fn encode_heartbeat(heartbeat: &Heartbeat) -> proto::Heartbeat {
     }
 }
 
-fn encode_gossip(MemberGossip { address, life, told }: &MemberGossip) -> proto::MemberGossip {
-    proto::MemberGossip { address: address.to_string(), life: life.map(encode_life), told: *told }
+fn encode_gossip(MemberGossip { address, incarnation, is_relayed }: &MemberGossip) -> proto::MemberGossip {
+    proto::MemberGossip {
+        address: address.to_string(),
+        incarnation: incarnation.map(encode_incarnation),
+        is_relayed: *is_relayed,
+    }
 }
 
+/// Reads a member's heartbeat. Fails for a missing or unknown phase or receiver state, an invalid entry, or a list of
+/// more than [`limits::MEMBERS`].
 fn decode_heartbeat(heartbeat: &proto::Heartbeat) -> Result<Heartbeat, MessageError> {
     let phase = match heartbeat.phase() {
         proto::Phase::Loading => Phase::Loading,
@@ -135,11 +141,11 @@ fn decode_heartbeat(heartbeat: &proto::Heartbeat) -> Result<Heartbeat, MessageEr
         proto::Phase::Leaving => Phase::Leaving,
         proto::Phase::Unspecified => return Err(MessageError::Missing("a phase")),
     };
-    let regard = match heartbeat.regard() {
+    let receiver_state = match heartbeat.receiver_state() {
         proto::MemberState::Up => MemberState::Up,
         proto::MemberState::Suspect => MemberState::Suspect,
         proto::MemberState::Down => MemberState::Down,
-        proto::MemberState::Unspecified => return Err(MessageError::Missing("a regard")),
+        proto::MemberState::Unspecified => return Err(MessageError::Missing("the receiver's state")),
     };
     at_most(limits::MEMBERS, "members", heartbeat.missed.len().max(heartbeat.lacks.len()).max(heartbeat.known.len()))?;
     let missed = heartbeat.missed.iter().map(|node| decode_node(*node)).collect();
@@ -152,7 +158,7 @@ fn decode_heartbeat(heartbeat: &proto::Heartbeat) -> Result<Heartbeat, MessageEr
         wall,
         phase,
         missed,
-        regard,
+        receiver_state,
         lacks,
         known,
         status_digest,
@@ -161,10 +167,11 @@ fn decode_heartbeat(heartbeat: &proto::Heartbeat) -> Result<Heartbeat, MessageEr
 }
 
 fn decode_gossip(gossip: &proto::MemberGossip) -> Result<MemberGossip, MessageError> {
-    let life = gossip.life.map(|life| decode_life(Some(life))).transpose()?;
-    Ok(MemberGossip { address: text("an address", &gossip.address)?, life, told: gossip.told })
+    let incarnation = gossip.incarnation.map(|incarnation| decode_incarnation(Some(incarnation))).transpose()?;
+    Ok(MemberGossip { address: text("an address", &gossip.address)?, incarnation, is_relayed: gossip.is_relayed })
 }
 
+/// Packs the buckets of a digest into one byte string: count and sum of each, big endian.
 fn encode_digest(digest: &Digest) -> proto::Digest {
     let mut buckets = BytesMut::with_capacity(digest.buckets.len() * BUCKET_BYTES);
     for bucket in &digest.buckets {
@@ -174,6 +181,7 @@ fn encode_digest(digest: &Digest) -> proto::Digest {
     proto::Digest { number: digest.number, buckets: buckets.freeze() }
 }
 
+/// Unpacks the buckets of a digest. Fails unless there are exactly [`DIGEST_BUCKETS`].
 fn decode_digest(digest: &proto::Digest) -> Result<Digest, MessageError> {
     let (buckets, rest) = digest.buckets.as_chunks::<BUCKET_BYTES>();
     if buckets.len() != DIGEST_BUCKETS || !rest.is_empty() {
@@ -195,6 +203,8 @@ fn encode_bucket(contents: &BucketContents) -> proto::BucketContents {
     proto::BucketContents { bucket: contents.bucket.into(), entries: contents.states.iter().map(entry).collect() }
 }
 
+/// Reads the ids, versions and hashes of the publications in one digest bucket. Fails for a bucket number above 255, or
+/// an invalid entry.
 fn decode_bucket(contents: proto::BucketContents) -> Result<BucketContents, MessageError> {
     let bucket = u8::try_from(contents.bucket).map_err(|_| MessageError::Range("a bucket"))?;
     let entry =

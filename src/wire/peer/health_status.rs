@@ -9,8 +9,8 @@ use crate::{
     proto::peer as proto,
 };
 
-pub(super) fn encode_status(told: &InstanceHealth) -> proto::HealthStatus {
-    let InstanceHealth { publication, address, status } = told;
+pub(super) fn encode_status(reported: &InstanceHealth) -> proto::HealthStatus {
+    let InstanceHealth { publication, address, status } = reported;
     proto::HealthStatus {
         publication: Some(encode_id(publication)),
         ip: address.ip.as_str().into(),
@@ -23,21 +23,24 @@ pub(super) fn encode_status(told: &InstanceHealth) -> proto::HealthStatus {
     }
 }
 
-pub(super) fn decode_status(told: proto::HealthStatus) -> Result<InstanceHealth, MessageError> {
-    let id = told.publication.ok_or(MessageError::Missing("the id of a publication"))?;
+/// Reads a peer's probe result with the instance that it is about, which may be persistent. Fails if a part is missing,
+/// too long or invalid.
+pub(super) fn decode_status(reported: proto::HealthStatus) -> Result<InstanceHealth, MessageError> {
+    let id = reported.publication.ok_or(MessageError::Missing("the id of a publication"))?;
     if id.client.is_empty() {
         return Err(MessageError::Length("a client's id", 0));
     }
     // Unlike publications between nodes, this may be about a persistent instance.
     let client = ClientId::from(text("a client's id", &id.client)?.as_str());
     let service = Arc::new(decode_service(id.service.as_ref())?);
-    let port = u16::try_from(told.port).map_err(|_| MessageError::Range("a port"))?;
-    let (ip, cluster) = (text("an address", &told.ip)?, text("a cluster", &told.cluster)?);
-    let by = decode_node(told.by.ok_or(MessageError::Missing("a node"))?);
-    let reason = text("a reason", &told.reason)?;
+    let port = u16::try_from(reported.port).map_err(|_| MessageError::Range("a port"))?;
+    let ip = text("an address", &reported.ip)?;
+    let cluster = text("a cluster", &reported.cluster)?;
+    let by = decode_node(reported.by.ok_or(MessageError::Missing("a node"))?);
+    let reason = text("a reason", &reported.reason)?;
     Ok(InstanceHealth {
         publication: PublicationId { client, service },
         address: Address { ip, port, cluster },
-        status: HealthStatus { healthy: told.healthy, reason, since: HybridTime(told.since), by },
+        status: HealthStatus { healthy: reported.healthy, reason, since: HybridTime(reported.since), by },
     })
 }

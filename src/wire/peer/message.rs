@@ -20,14 +20,15 @@ pub enum Message {
         /// The states, `limits::SYNC_STATES` at most.
         states: Vec<Arc<PublicationState>>,
     },
-    /// The sender took a [`Message::Sync`].
+    /// Acknowledges a [`Message::Sync`].
     SyncTaken {
-        /// Which.
+        /// The number of the acknowledged message.
         number: u64,
     },
-    /// All that the sender owns, summed up. Behind all that it had to tell.
+    /// A digest of all publications that the sender owns, for anti-entropy. It is sent after the sender's pending
+    /// changes.
     Digest(Digest),
-    /// What the sender makes of a digest: nothing differs, or these buckets do.
+    /// The answer to a digest: the buckets in which the sender's replicas differ, if any.
     Compared {
         /// Which digest.
         number: u64,
@@ -36,17 +37,18 @@ pub enum Message {
     },
     /// What is in buckets that differ.
     Contents {
-        /// Hybrid time of the sender when it looked: whatever it owns and is not there, it did not own then.
+        /// The sender's hybrid time when it read the buckets. It did not own a publication at that time if that is not
+        /// listed.
         at: HybridTime,
         /// The buckets, in order.
         buckets: Vec<BucketContents>,
     },
-    /// The sender lacks these publications, or has others.
+    /// Asks for publications that the sender lacks, or has in another state.
     Want {
-        /// Which, each with what the sender has; `limits::WANTED` at most.
+        /// The publications, each with the version that the sender has; `limits::WANTED` at most.
         wanted: Vec<(PublicationId, Option<Version>)>,
     },
-    /// The sender took note that the receiver is about to stop.
+    /// Acknowledges that the receiver is about to stop.
     LeaveTaken,
     /// What health checks found out, `limits::HEALTH_STATUSES` at most.
     HealthStatuses(Vec<InstanceHealth>),
@@ -54,7 +56,7 @@ pub enum Message {
     ConnectionBroke(ClientId),
 }
 
-/// A sign of life.
+/// The periodic message by which a node shows that it is alive, and shares its clocks and its view of the members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Heartbeat {
     /// Hybrid time of the sender.
@@ -63,19 +65,19 @@ pub struct Heartbeat {
     pub steady: SteadyTime,
     /// Time of day of the sender, in milliseconds since the Unix epoch.
     pub wall: Millis,
-    /// What the sender is about.
+    /// Whether the sender is loading, serving or leaving.
     pub phase: Phase,
     /// Members that the sender has not heard of lately.
     pub missed: Vec<NodeId>,
-    /// What the sender holds of the receiver.
-    pub regard: MemberState,
+    /// The receiver's status, as the sender's failure detector sees it.
+    pub receiver_state: MemberState,
     /// Main addresses of members that the sender has not heard from, and does not reach.
     pub lacks: Vec<CompactString>,
-    /// What the sender knows of those that the receiver lacks, or may know by a former id.
+    /// Gossip about the members that the receiver cannot reach, or may know by a former id.
     pub known: Vec<MemberGossip>,
     /// The sum of the hashes of all health statuses that the sender knows.
     pub status_digest: u64,
-    /// For how long its copies from the `missed` members may be incomplete, because of an earlier silence.
+    /// For how long the sender's replicas from the `missed` members may be incomplete, because of an earlier outage.
     pub stale_for: Millis,
 }
 
@@ -84,32 +86,32 @@ pub struct Heartbeat {
 pub struct MemberGossip {
     /// Its main address, as the receiver said it.
     pub address: CompactString,
-    /// Who serves there; none when nobody does as far as the sender knows.
-    pub life: Option<Incarnation>,
-    /// Whether all that the sender knew of its clients was said before this.
-    pub told: bool,
+    /// The incarnation that serves at this address. `None` if the sender knows of none.
+    pub incarnation: Option<Incarnation>,
+    /// Whether the sender has already relayed all publications of this member that it has.
+    pub is_relayed: bool,
 }
 
 /// The lifecycle phase of a node. An incarnation goes through them in this order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Phase {
-    /// It learns what others know and serves nobody yet.
+    /// The node loads the publications of the others, and accepts no clients yet.
     #[default]
     Loading,
-    /// It serves.
+    /// The node accepts clients.
     Serving,
-    /// It is about to stop.
+    /// The node is about to stop.
     Leaving,
 }
 
 /// The liveness of a member, as another one sees it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum MemberState {
-    /// Hears it.
+    /// The member's heartbeats arrive.
     Up,
-    /// Has not heard it lately, or is not heard by it.
+    /// Heartbeats have been missing lately, in either direction.
     Suspect,
-    /// Regards it as dead.
+    /// The member is considered dead.
     #[default]
     Down,
 }

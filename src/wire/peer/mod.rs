@@ -18,10 +18,11 @@ pub use message::{
     Bucket, BucketContents, DIGEST_BUCKETS, Digest, Heartbeat, MemberGossip, MemberState, Message, Phase,
 };
 pub use state::{
-    decode_content, decode_instance, decode_life, decode_node, decode_service, decode_state, encode_content,
-    encode_instance, encode_life, encode_node, encode_service, encode_state,
+    decode_content, decode_incarnation, decode_instance, decode_node, decode_service, decode_state, encode_content,
+    encode_incarnation, encode_instance, encode_node, encode_service, encode_state,
 };
 pub use states::{JournalEntry, JournalTime, StatesError, append_state, begin_states, decode_states};
 
-/// Version of what is said on the cluster port. Nodes with different ones refuse each other, so releases only add to this one.
+/// Version of what is said on the cluster port. Nodes with different ones refuse each other, so releases only add to
+/// this one.
 pub const PROTOCOL_VERSION: u32 = 6;

@@ -16,34 +16,36 @@ use crate::{
     raft::{decode, encode},
 };
 
+/// The bits in the lower half of a node id.
 const LOW: u32 = 64;
 
-/// The id of a node.
+/// Encodes a node id as two halves, because protobuf has no 128-bit numbers.
 pub fn encode_node(node: NodeId) -> proto::Node {
     proto::Node { high: (node.0 >> LOW) as u64, low: node.0 as u64 }
 }
 
-/// The id of a node.
+/// Decodes a node id from its two halves.
 pub fn decode_node(node: proto::Node) -> NodeId {
     NodeId(u128::from(node.high) << LOW | u128::from(node.low))
 }
 
-/// A life of a node.
-pub fn encode_life(life: Incarnation) -> proto::Life {
-    proto::Life { node: Some(encode_node(life.node)), since: life.since }
+/// Converts an incarnation of a node to protobuf.
+pub fn encode_incarnation(incarnation: Incarnation) -> proto::Incarnation {
+    proto::Incarnation { node: Some(encode_node(incarnation.node)), since: incarnation.since }
 }
 
-/// A life of a node.
-pub fn decode_life(life: Option<proto::Life>) -> Result<Incarnation, MessageError> {
-    let life = life.ok_or(MessageError::Missing("a life"))?;
-    let node = life.node.ok_or(MessageError::Missing("a node"))?;
-    Ok(Incarnation { node: decode_node(node), since: life.since })
+/// Reads an incarnation of a node from protobuf. Fails if it or its node id is missing.
+pub fn decode_incarnation(incarnation: Option<proto::Incarnation>) -> Result<Incarnation, MessageError> {
+    let incarnation = incarnation.ok_or(MessageError::Missing("an incarnation"))?;
+    let node = incarnation.node.ok_or(MessageError::Missing("a node"))?;
+    Ok(Incarnation { node: decode_node(node), since: incarnation.since })
 }
 
 pub(super) fn encode_version(version: Version) -> proto::Version {
     proto::Version { time: version.time.0, node: Some(encode_node(version.node)), heard: version.heard.0 }
 }
 
+/// Reads the version of a publication from protobuf. Fails if it or its node id is missing.
 pub(super) fn decode_version(version: Option<proto::Version>) -> Result<Version, MessageError> {
     let version = version.ok_or(MessageError::Missing("a version"))?;
     let node = version.node.ok_or(MessageError::Missing("a node"))?;
@@ -54,12 +56,14 @@ pub(super) fn encode_id(id: &PublicationId) -> proto::PublicationId {
     proto::PublicationId { client: id.client.as_str().into(), service: Some(encode_service(&id.service)) }
 }
 
+/// Reads the client and the service of a publication from protobuf. Fails if either is missing or illegal, or the
+/// client publishes a persistent instance.
 pub(super) fn decode_id(id: Option<&proto::PublicationId>) -> Result<PublicationId, MessageError> {
     let id = id.ok_or(MessageError::Missing("the id of a publication"))?;
     Ok(PublicationId { client: decode_client(&id.client)?, service: Arc::new(decode_service(id.service.as_ref())?) })
 }
 
-/// The name of a service.
+/// Converts the name of a service to protobuf.
 pub fn encode_service(service: &ServiceKey) -> proto::Service {
     proto::Service {
         namespace: service.namespace.as_str().into(),
@@ -68,14 +72,14 @@ pub fn encode_service(service: &ServiceKey) -> proto::Service {
     }
 }
 
-/// The name of a service.
+/// Reads the name of a service from protobuf. Fails if it is missing or illegal.
 pub fn decode_service(service: Option<&proto::Service>) -> Result<ServiceKey, MessageError> {
     let service = service.ok_or(MessageError::Missing("a service"))?;
     text("a service's name", &service.name)?;
     Ok(ServiceKey::new(&service.namespace, &service.group, &service.name)?)
 }
 
-/// One instance.
+/// Converts an instance to protobuf.
 pub fn encode_instance(instance: &Instance) -> proto::Instance {
     let label = |(key, value): (&str, &str)| proto::Label { key: key.into(), value: value.into() };
     proto::Instance {
@@ -94,7 +98,7 @@ pub fn encode_instance(instance: &Instance) -> proto::Instance {
     }
 }
 
-/// One instance.
+/// Reads an instance from protobuf, and checks its weight, its port and the lengths of its texts.
 pub fn decode_instance(instance: proto::Instance) -> Result<Instance, MessageError> {
     let weight = f64::from_bits(instance.weight);
     if !weight.is_finite() {
@@ -125,7 +129,7 @@ pub fn decode_instance(instance: proto::Instance) -> Result<Instance, MessageErr
     })
 }
 
-/// What a client publishes for a service.
+/// Converts the single instance or the batch of a publication to protobuf.
 pub fn encode_content(content: &Published) -> proto::Content {
     proto::Content {
         batch: matches!(content, Published::Batch(_)),
@@ -133,7 +137,7 @@ pub fn encode_content(content: &Published) -> proto::Content {
     }
 }
 
-/// What a client publishes for a service.
+/// Reads the instances of a publication from protobuf. Unless it is a batch, it must have exactly one.
 pub fn decode_content(content: Option<proto::Content>) -> Result<Published, MessageError> {
     let content = content.ok_or(MessageError::Missing("a content"))?;
     let instances: Result<Vec<Instance>, MessageError> = content.instances.into_iter().map(decode_instance).collect();
@@ -156,6 +160,8 @@ fn encode_publication(publication: &Publication) -> proto::Publication {
     }
 }
 
+/// Reads a publication of `client` from protobuf. Fails if an instance id is still pending, or if it expects heartbeats
+/// but is a batch or belongs to a connection.
 fn decode_publication(client: &ClientId, publication: proto::Publication) -> Result<Publication, MessageError> {
     let content = decode_content(publication.content)?;
     if content.instances().iter().any(|instance| instance.id.is_pending()) {
@@ -172,12 +178,12 @@ fn decode_publication(client: &ClientId, publication: proto::Publication) -> Res
     })
 }
 
-/// What a client publishes for a service.
+/// Converts a publication or its tombstone, with version, owner and lease, to protobuf for other nodes and the journal.
 pub fn encode_state(state: &PublicationState) -> proto::PublicationState {
     proto::PublicationState {
         id: Some(encode_id(&state.id)),
         version: Some(encode_version(state.version)),
-        owner: Some(encode_life(state.owner)),
+        owner: Some(encode_incarnation(state.owner)),
         lease: state.lease,
         agent: state.attributes.agent.as_str().into(),
         app: state.attributes.app.as_str().into(),
@@ -188,11 +194,13 @@ pub fn encode_state(state: &PublicationState) -> proto::PublicationState {
     }
 }
 
-/// What a client publishes for a service. Refused as a whole when its parts contradict each other.
+/// Reads a publication or its tombstone from protobuf. Fails if a part is invalid, or the version was not made by the
+/// owner. An unreadable cause is dropped instead, because newer nodes may know more causes.
 pub fn decode_state(state: proto::PublicationState) -> Result<PublicationState, MessageError> {
     let id = decode_id(state.id.as_ref())?;
     let publication = state.publication.map(|publication| decode_publication(&id.client, publication)).transpose()?;
-    let (version, owner) = (decode_version(state.version)?, decode_life(state.owner)?);
+    let version = decode_version(state.version)?;
+    let owner = decode_incarnation(state.owner)?;
     if version.node != owner.node {
         return Err(MessageError::Version);
     }

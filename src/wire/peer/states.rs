@@ -28,7 +28,7 @@ pub struct JournalTime {
     pub leases: Millis,
 }
 
-/// What is kept under a number from now on; nothing once the publication is gone. Its number is given to another one then.
+/// A slot number with its new state. `None` if the publication is gone, so that the number can be reused.
 pub type JournalEntry = (u32, Option<PublicationState>);
 
 /// Why kept states cannot be read.
@@ -48,7 +48,7 @@ pub enum StatesError {
     Illegal(#[from] MessageError),
 }
 
-/// Begins a list of entries: the version and the time.
+/// Writes the header of a journal record: the format version and the time.
 pub fn begin_states(at: JournalTime, out: &mut Vec<u8>) {
     out.push(STATES_VERSION);
     out.extend(at.hybrid.to_be_bytes());
@@ -56,7 +56,7 @@ pub fn begin_states(at: JournalTime, out: &mut Vec<u8>) {
     out.extend(at.leases.to_be_bytes());
 }
 
-/// Appends one entry: a state, or nothing where there was one.
+/// Appends to a journal record the new state of slot `number`, or for `None` that its publication is gone.
 pub fn append_state(number: u32, state: Option<&PublicationState>, out: &mut Vec<u8>) {
     out.extend(number.to_be_bytes());
     match state {
@@ -65,7 +65,8 @@ pub fn append_state(number: u32, state: Option<&PublicationState>, out: &mut Vec
     }
 }
 
-/// The time, and all entries in their order.
+/// Reads a journal record: when it was written, and its entries in order. The whole record fails if it has another
+/// format version, or a truncated or invalid entry.
 pub fn decode_states(mut bytes: &[u8]) -> Result<(JournalTime, Vec<JournalEntry>), StatesError> {
     let short = |_| StatesError::Short;
     let version = bytes.try_get_u8().map_err(short)?;

@@ -11,7 +11,7 @@ use crate::support::eventually;
 async fn the_commands_of_the_runbook_work() {
     with_both_versions(&[], async |sides| {
         let Sides { nacos, node, cli, .. } = &*sides;
-        let page = include_str!("../../../docs/migrating.md").replace("http://nacos:8848", "URL");
+        let page = include_str!("../../../docs/guides/migrate.md").replace("http://nacos:8848", "URL");
         let commands: Vec<_> = page.lines().filter_map(|line| line.strip_prefix("roster ")).collect();
         let [check, start, status, switch, finish, abort] = commands[..] else { panic!("untested: {commands:?}") };
         nacos.change(|state| {
@@ -28,6 +28,7 @@ async fn the_commands_of_the_runbook_work() {
         client.register("orders", 2).await;
         cli.until(status, "exported: 1").await;
         cli.refused(abort, "would vanish from Nacos").await;
+        cli.refused("migrate start URL --read-only", "would vanish from Nacos").await;
         drop(client);
         cli.until(abort, "aborted").await;
         sides.roster_lists("orders", &[]).await;
@@ -66,7 +67,7 @@ async fn a_start_says_what_is_wrong() {
         cli.refused("migrate start URL/other", "no Nacos").await;
         cli.refused(&format!("migrate start {}", node.address), "is this cluster").await;
         let version = nacos.state().version;
-        for (other, error) in [("1.4.8", "is Nacos 1.4.8; a migration needs"), ("2.0.4", "use --read-only")] {
+        for (other, error) in [("1.4.8", "is Nacos 1.4.8, which can only be exported"), ("2.0.4", "use --read-only")] {
             nacos.state().version = other;
             cli.refused("migrate start URL", error).await;
         }
@@ -84,7 +85,7 @@ async fn a_start_says_what_is_wrong() {
             state.fail("ledger", usize::MAX, (403, ""));
         });
         cli.refused("migrate start URL --skip-users", "ledger: no permission").await;
-        cli.refused("migrate finish", "1 things cannot be copied").await;
+        cli.refused("migrate finish", "1 things are not copied").await;
         nacos.state().fail("ledger", 0, (403, ""));
         cli.ok("migrate start 127.0.0.1:1 URL --skip-users", &["differences: 0"]).await;
         assert_eq!(node.ports("ledger").await, Some([1].into()));

@@ -204,8 +204,7 @@ async fn configs_change_their_direction() {
         cli.status_says("was changed in Nacos after switch-config").await;
         sides.rests().await;
         cli.ok("config get app", &["second"]).await;
-        cli.refused("migrate abort", "1 configs are not the same").await;
-        cli.refused("migrate switch-config --back", "1 configs are not the same").await;
+        cli.refused("migrate finish", "1 configs are not the same").await;
         cli.set_config("app", "third").await;
         arrives("app", json!("third")).await;
         cli.status_says("differences: 0").await;
@@ -216,7 +215,7 @@ async fn configs_change_their_direction() {
     .await;
 }
 
-fn user(name: &str, password: &str) -> Value {
+pub(super) fn user(name: &str, password: &str) -> Value {
     let hash = bcrypt::hash_with_result(password, 4).expect("a hash").format_for_version(bcrypt::Version::TwoA);
     json!({"username": name, "password": hash})
 }

@@ -52,7 +52,11 @@ async fn instances_are_mirrored_with_what_pushes_hide() {
                 .owners
                 .insert("twin".into(), vec![json!({"port": 9, "weight": 3.0})]);
         });
-        cli.ok("migrate start URL", &["imported: 4 instances of 2 services", "differences: 0"]).await;
+        cli.ok(
+            "migrate start URL",
+            &["imported: 4 instances of 2 services", "differences: 1", "127.0.0.1:3 is disabled in Nacos"],
+        )
+        .await;
         sides.roster_lists("orders&namespace=uncreated&group=SHOP", &[9]).await;
         let client = node.connect(AGENT).await;
         register(&client, "orders", &all[3..]).await;

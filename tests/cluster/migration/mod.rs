@@ -1,9 +1,11 @@
 //! `roster migrate`, against a scripted Nacos in both versions and against a second Roster.
 
+mod blockers;
 mod commands;
 mod copies;
 mod instances;
 mod nacos;
+mod random_steps;
 mod rehearsal;
 
 use serde_json::Value;
@@ -106,6 +108,10 @@ struct Sides {
 
 /// Runs a test against each version at once. `more` are settings of the node.
 async fn with_both_versions(more: &[&str], test: impl AsyncFn(&mut Sides)) {
+    with_versions(["2.5.1", "3.0.3"], more, test).await;
+}
+
+async fn with_versions([first, second]: [&'static str; 2], more: &[&str], test: impl AsyncFn(&mut Sides)) {
     let run = async |version| {
         let (data, nacos) = (tempfile::tempdir().expect("a directory"), ScriptedNacos::start(version).await);
         let node = Node::start(Launch {
@@ -119,7 +125,7 @@ async fn with_both_versions(more: &[&str], test: impl AsyncFn(&mut Sides)) {
         test(&mut sides).await;
         has_no_secret(&sides.node.log());
     };
-    tokio::join!(run("2.5.1"), run("3.0.3"));
+    tokio::join!(run(first), run(second));
 }
 
 impl Sides {

@@ -51,7 +51,7 @@ impl Source {
 }
 
 /// Forwards a main port and its gRPC port until the tasks end.
-async fn link(from: u16, to: u16) -> JoinSet<()> {
+pub(super) async fn link(from: u16, to: u16) -> JoinSet<()> {
     let mut tasks = JoinSet::new();
     for offset in [0, GRPC_OFFSET] {
         let listener = TcpListener::bind(("127.0.0.1", from + offset)).await.expect("listens");

@@ -25,7 +25,7 @@ async fn strangers() -> [Member; 2] {
 }
 
 fn peers(member: &Member) -> Vec<String> {
-    member.runtime.cluster().peers.iter().map(|peer| peer.told.to_string()).collect()
+    member.runtime.cluster().peers.iter().map(|peer| peer.listed_address.to_string()).collect()
 }
 
 async fn speak(both: &mut [Member; 2], number: u64) {

@@ -23,6 +23,7 @@ use trace::Files;
 const SHIM: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cluster/power_cut/shim.rs");
 const ROOT: &str = "SHIM_ROOT";
 const SEED: &str = "POWER_CUT_SEED";
+const IS_CHILD: &str = "POWER_CUT_CHILD";
 const CUTS: &str = "POWER_CUTS";
 
 fn number(name: &str, otherwise: u64) -> u64 {
@@ -89,13 +90,22 @@ fn acknowledged_data_survives_every_power_cut() {
     }
 }
 
-/// sled alone does not sync its data in this way.
+/// sled alone does not sync its data in this way. A damaged store can leave a thread in an endless loop, so this test runs in a
+/// process of its own.
 #[test]
 fn missing_syncs_are_noticed() {
+    if env::var_os(IS_CHILD).is_none() {
+        let child = Command::new(env::current_exe().expect("this test"))
+            .args(["--exact", "power_cut::missing_syncs_are_noticed"])
+            .env(IS_CHILD, "1")
+            .output()
+            .expect("starts");
+        let printed = String::from_utf8_lossy(&child.stdout);
+        return assert!(printed.contains("ok. 1 passed"), "{printed}");
+    }
     let (seed, dir) = (number(SEED, 1), scratch());
     let faults = cut(dir.path(), 30, false, &mut Chance::new(seed, 0));
-    println!("{SEED}={seed}: {} of 30 cuts lost something", faults.len());
-    assert!(faults.len() >= 10, "{faults:?}");
+    assert!(faults.len() >= 10, "{SEED}={seed}: {faults:?}");
 }
 
 /// The writer. It does nothing unless the test starts it.

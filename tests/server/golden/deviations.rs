@@ -40,6 +40,7 @@ const GONE: &str =
     "A service without a publisher does not exist for watchers. Nacos names it again, although it announced its end.";
 const PATTERNS: &str =
     "Each client may watch 100 patterns. In Nacos all clients share 20, so one client can lock out the others.";
+const OLD_NAMES: &str = "Nacos accepted such names up to 2.2.3, and their users must be able to move.";
 const UNUSED: &str = "An operation only checks the members that it uses.";
 
 // Responses of Roster that several cases have.
@@ -87,6 +88,8 @@ pub const DEVIATIONS: &[Deviation] = &[
         ours: "answer: InstanceResponse 200/0; query: QueryServiceResponse 200/0",
         why: NAMESPACE,
     },
+    Deviation { id: "InstanceRequest / serviceName Chinese, two", ours: REGISTERED, why: OLD_NAMES },
+    Deviation { id: "InstanceRequest / groupName Chinese", ours: REGISTERED, why: OLD_NAMES },
     Deviation { id: "InstanceRequest / namespace null", ours: REGISTERED, why: NAMESPACE },
     Deviation { id: "InstanceRequest / groupName missing", ours: REGISTERED, why: GROUP },
     Deviation { id: "InstanceRequest / groupName null", ours: REGISTERED, why: GROUP },

@@ -45,6 +45,7 @@ const HEALTH: &str = "The health of persistent instances can be set. Nacos refus
 const FORGERY: &str = "The path of a health check must not contain another host";
 const NAMELESS: &str = "A service must have a name. In Nacos one without a name stops the cleanup of all services";
 
+const OLD_NAMES: &str = "Nacos accepted such names up to 2.2.3, and their users must be able to move";
 const ONLY_SET: &str = "An override has only the values that were set. Nacos sets a missing weight to 1";
 const ENDED: &str = "An override ends with a deregistration, because another process may get the address";
 const UNUSED: &str = "An operation only checks the parameters that it uses";
@@ -72,6 +73,27 @@ const OWN_ENTRY: &str =
 const DEFECT: &str = "The recording shows a defect of Nacos, and names the better response";
 
 pub const DEVIATIONS: &[Deviation] = &[
+    Deviation { id: "v1-console/namespace-create-id-with-cjk", why: OLD_NAMES },
+    Deviation { id: "v1-instance/register-invalid-name-servicename-cjk", why: OLD_NAMES },
+    Deviation { id: "v1-instance/register-invalid-name-groupname-cjk", why: OLD_NAMES },
+    Deviation { id: "v1-instance/register-invalid-name-groupname-accent", why: OLD_NAMES },
+    Deviation { id: "v1-instance/register-invalid-name-namespaceid-dot", why: OLD_NAMES },
+    Deviation { id: "v1-list/list-invalid-servicename-cjk", why: OLD_NAMES },
+    Deviation { id: "v2-console/namespace-create-id-with-dot", why: OLD_NAMES },
+    Deviation { id: "v2-console/namespace-create-id-with-cjk", why: OLD_NAMES },
+    Deviation { id: "v2-instance/register-invalid-name-groupname-cjk", why: OLD_NAMES },
+    Deviation { id: "v2-instance/register-invalid-name-groupname-accent", why: OLD_NAMES },
+    Deviation { id: "v2-instance/register-invalid-name-namespaceid-dot", why: OLD_NAMES },
+    Deviation { id: "v2-instance/register-invalid-name-namespaceid-cjk", why: OLD_NAMES },
+    Deviation { id: "v2-list/list-invalid-servicename-cjk", why: OLD_NAMES },
+    Deviation { id: "v3-admin-instance/register-invalid-name-servicename-cjk", why: OLD_NAMES },
+    Deviation { id: "v3-admin-instance/register-invalid-name-groupname-cjk", why: OLD_NAMES },
+    Deviation { id: "v3-admin-instance/register-invalid-name-namespaceid-cjk", why: OLD_NAMES },
+    Deviation { id: "v3-client-instance/register-invalid-name-groupname-cjk", why: OLD_NAMES },
+    Deviation { id: "v3-client-instance/register-invalid-name-namespaceid-dot", why: OLD_NAMES },
+    Deviation { id: "v3-client-instance/register-invalid-name-namespaceid-cjk", why: OLD_NAMES },
+    Deviation { id: "v3-console-namespace/namespace-create-id-dot", why: OLD_NAMES },
+    Deviation { id: "v3-console-namespace/namespace-create-id-cjk", why: OLD_NAMES },
     Deviation { id: "v1-history/same-text", why: REPEATED },
     Deviation { id: "v2-config/history-entry-of-other", why: OWN_ENTRY },
     Deviation { id: "v1-cas/parameter", why: DEFECT },

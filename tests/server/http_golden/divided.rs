@@ -65,7 +65,7 @@ fn writes_that_need_the_raft_group_fail_with_the_reason() {
 }
 
 /// Parts of paths that are always served. They are about the node itself or about ephemeral instances.
-const INDEPENDENT: [&str; 22] = [
+const INDEPENDENT: [&str; 23] = [
     "/ai/capabilities",
     "/roster/v1/cluster",
     "/roster/v1/access/",
@@ -86,6 +86,7 @@ const INDEPENDENT: [&str; 22] = [
     "/client/publish/list",
     "/client/subscribe/list",
     "/cs/listener",
+    "/cs/health",
     "/listener/ip",
     // It names the cause.
     "/doctor",

@@ -7,7 +7,8 @@ metadata:
   labels:
     {{- include "roster.labels" . | nindent 4 }}
 {{- /* By default no namespace is named, so that the plain manifests work in any. */}}
-{{- range $namespace := .Values.bridge.namespaces | default (list "") }}
+{{- range $entry := .Values.bridge.namespaces | default (list "") }}
+{{- $namespace := splitList "=" $entry | first }}
 {{- $kind := ternary "ClusterRole" "Role" (eq $namespace "*") }}
 {{- /* Releases in two namespaces may have the same name. */}}
 {{- $name := ternary $account (printf "%s.%s" $account $.Release.Namespace) (eq $namespace "") }}

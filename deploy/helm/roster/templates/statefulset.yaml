@@ -19,7 +19,7 @@ spec:
   # A ready node may refuse lists of persistent instances for up to 5 s after its start. An update waits for that before the
   # next pod.
   minReadySeconds: 10
-  # Claims are kept when pods or the StatefulSet are deleted. To delete a claim empties a node: see "Replace a dead node".
+  # Claims are kept when pods or the StatefulSet are deleted. To delete a claim empties a node: see docs/guides/members.md.
   persistentVolumeClaimRetentionPolicy:
     whenDeleted: Retain
     whenScaled: Retain
@@ -207,7 +207,7 @@ spec:
         - {name: settings, mountPath: /etc/roster, readOnly: true}
         - {name: certificates, mountPath: /etc/roster-certificates, readOnly: true}
       volumes:
-      # Nodes use TLS if this secret exists when they start; see docs/deploying.md.
+      # Nodes use TLS if this secret exists when they start; see docs/guides/kubernetes.md.
       - name: certificates
         secret:
           secretName: {{ .Values.certificates | default (printf "%s-certificates" (include "roster.name" .)) }}

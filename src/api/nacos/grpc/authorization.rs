@@ -11,7 +11,8 @@ use roster_wire as wire;
 use roster_wire::{InstanceOperation, PersistentInstanceOperation, Request, RequestError, RequestType};
 use tonic::Status;
 
-/// Decodes a request, if its sender may do what it says. Without a login, nothing is decoded that needs one or is long.
+/// Decodes a request and checks its sender's permission. To save work, an unauthenticated request is refused before
+/// decoding if its type needs authentication or its body is long. The connection records the session and any refusal.
 pub(crate) fn authorize(
     principal: &Principal,
     connection: &Connection,
@@ -41,7 +42,8 @@ pub(crate) fn authorize(
         .map_err(refused)
 }
 
-/// The entry in the table of operations, as far as the type of a request tells it.
+/// The operation whose permission a request of this type needs. Deregistering and unsubscribing look like their
+/// opposites here, because only the body tells them apart. Unsupported types count as the public `IsLive`.
 fn operation(kind: RequestType) -> OperationId {
     match kind {
         RequestType::Instance | RequestType::BatchInstance | RequestType::PersistentInstance => {
@@ -62,7 +64,8 @@ fn operation(kind: RequestType) -> OperationId {
     }
 }
 
-/// The sender of a request to watch services. Its login is in the metadata.
+/// Authenticates the sender of a watch or an xDS stream by the token in the gRPC metadata, and checks that it may
+/// watch.
 pub(crate) fn watcher(
     authorizer: &Arc<Authorizer>,
     metadata: &HeaderMap,
@@ -80,7 +83,7 @@ pub(crate) fn watcher(
     }
 }
 
-/// The login in the headers of the payload.
+/// The token, or else the user and password, in the headers of a Nacos payload.
 pub(crate) fn credentials(headers: Option<&HashMap<String, String>>) -> Credentials<'_> {
     let header =
         |name| headers.and_then(|headers| headers.get(name)).map(String::as_str).filter(|text| !text.is_empty());
@@ -92,8 +95,8 @@ pub(crate) fn credentials(headers: Option<&HashMap<String, String>>) -> Credenti
     }
 }
 
-/// The response from which the SDK of the client recovers. Java logs in again only after a response of the type
-/// of the request. Go and Rust never repeat a registration that was refused in this way.
+/// Converts an authorization error to the response from which the client's SDK recovers. Java logs in again only after
+/// a response of the type of the request. Go and Rust never repeat a registration that was refused in this way.
 fn refused(why: &AuthError, agent: &str) -> RequestError {
     if let AuthError::Node(_) = why {
         return RequestError::state(300, why.to_string());

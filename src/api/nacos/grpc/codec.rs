@@ -12,7 +12,7 @@ pub(super) struct PayloadCodec {
     pub(super) request_bytes: usize,
 }
 
-/// The second number only matters for streams: so many bytes of messages are sent together.
+/// Settings for a codec buffer that starts with room for `bytes`. The yield threshold matters only for streams.
 fn buffer(bytes: usize) -> BufferSettings {
     BufferSettings::new(bytes.max(RESPONSE_BYTES), usize::MAX)
 }

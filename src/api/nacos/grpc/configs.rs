@@ -14,7 +14,7 @@ use roster_wire::{Body, ConfigRequest, ListenContext, RequestError};
 use crate::nacos::grpc::request::{AGENT, UnaryService, failed};
 
 impl UnaryService {
-    /// Answers a request that is authorized.
+    /// Performs a request to read, change, listen to or stop listening to configs. The caller has authorized it.
     pub(crate) async fn config(
         &self,
         request: ConfigRequest,
@@ -27,18 +27,18 @@ impl UnaryService {
                     Ok(runtime.reader().committed_configs()?.query(&key, &connection.recipient(), &tag))
                 };
                 let config = self.read(ask).await.map_err(|rejection| refused(&rejection))?;
-                if let Some(listener) = connection.listener(None).filter(|_| tag.is_empty()) {
-                    listener.given(&key, config.as_ref().map_or("", |config| &config.md5));
+                if tag.is_empty() {
+                    self.connections.listeners().record_read(
+                        connection.id(),
+                        &key,
+                        config.as_ref().map_or("", |config| &config.md5),
+                    );
                 }
                 wire::config(config.as_ref())
             }
             ConfigRequest::Change(operation) => self.change(principal, operation).await,
             ConfigRequest::Listen(configs) => self.listen(configs, connection, principal).await,
             ConfigRequest::Unlisten(configs) => {
-                connection
-                    .listener(None)
-                    .iter()
-                    .for_each(|listener| configs.iter().for_each(|one| listener.unlisten(&one.key)));
                 for some in configs.chunks(limits::LISTENED_AT_ONCE) {
                     let configs = some.iter().map(|one| one.key.clone()).collect();
                     self.handle(Input::Unlisten { client: connection.id().clone(), configs })?;
@@ -48,6 +48,7 @@ impl UnaryService {
         }
     }
 
+    /// Proposes publishing or removing a config to Raft, and records the authenticated sender as its author.
     async fn change(&self, principal: &Principal, mut operation: ConfigOperation) -> Result<Body, RequestError> {
         let by = match &mut operation {
             ConfigOperation::Publish { config, .. } => &mut config.changed,
@@ -62,7 +63,9 @@ impl UnaryService {
         Ok(wire::done())
     }
 
-    /// First listens and then compares, so that no change between the two is missed.
+    /// Registers the client as a listener of these configs, and answers which of them differ from the MD5s that it
+    /// sent. It registers before it compares, so that no change in between is missed. Configs that the user may not
+    /// read are silently left out.
     async fn listen(
         &self,
         mut configs: Vec<ListenContext>,
@@ -73,18 +76,21 @@ impl UnaryService {
         connection.login().listens = true;
         configs.retain(|one| principal.filter(OperationId::GetConfig, &one.key).is_some());
         for some in configs.chunks(limits::LISTENED_AT_ONCE) {
-            let configs = some.iter().map(|one| (one.key.clone(), one.namespace.clone())).collect();
-            self.handle(Input::Listen { client: connection.id().clone(), configs })?;
-            let listener = connection.listener(Some(self.connections.listeners()));
-            listener.iter().for_each(|listener| some.iter().for_each(|one| listener.listen(&one.key, &one.md5)));
+            self.handle(Input::Listen {
+                client: connection.id().clone(),
+                recipient: connection.recipient(),
+                configs: some.to_vec(),
+            })?;
         }
         let known = self.read(|runtime| runtime.reader().committed_configs()).await;
-        let (known, client) = (known.map_err(|rejection| refused(&rejection))?, connection.recipient());
+        let known = known.map_err(|rejection| refused(&rejection))?;
+        let client = connection.recipient();
         Ok(wire::changed_configs(configs.iter().filter(|one| known.served_md5(&one.key, &client) != one.md5)))
     }
 }
 
-/// The error when the node refuses a request about configs.
+/// Converts an error of the engine for a config request: 503 if a retry can help, 500 for a failed compare-and-set, and
+/// 400 otherwise.
 fn refused(rejection: &NodeError) -> RequestError {
     match rejection {
         // Not 300, which means that the config does not exist. SDKs try again after this type of response.

@@ -21,8 +21,10 @@ const TOO_MANY_MATCHES: i32 = 50311;
 type FuzzyWatchDiff = (Vec<WatchedName>, bool);
 
 impl UnaryService {
-    /// First watches and then compares, so that no change between the two is missed. Clients repeat their request every few
-    /// minutes, with what they know.
+    /// Starts or cancels a watch of the names that match a pattern, and has the differences from the client's known
+    /// names pushed. It watches before it compares, so that no change in between is missed. Clients repeat the request
+    /// every few minutes. If too many names match, the result is an error, but the watch stays and the first names are
+    /// pushed.
     pub(crate) async fn fuzzy_watch(
         &self,
         FuzzyWatchRequest { pattern, watch }: FuzzyWatchRequest,
@@ -58,12 +60,15 @@ impl UnaryService {
                 break;
             }
         }
-        match is_full {
-            true => Err(RequestError::typed(TOO_MANY_MATCHES, "fuzzy watch pattern matched count over limit")),
-            false => Ok(wire::done()),
+        if is_full {
+            Err(RequestError::typed(TOO_MANY_MATCHES, "fuzzy watch pattern matched count over limit"))
+        } else {
+            Ok(wire::done())
         }
     }
 
+    /// Finds the readable names that match the pattern but that the client lacks, and the `known` names that are gone.
+    /// Also returns whether more names match than the limit allows.
     fn differences(
         &self,
         runtime: &Runtime,

@@ -1,7 +1,7 @@
 //! The Nacos gRPC services. They translate requests into inputs of the node, and its replies into responses.
 //!
-//! An error of a request is a normal response with an error code, as Nacos clients expect, and not a gRPC error. `wire` decides
-//! which requests are valid, and the node decides what they do.
+//! An error of a request is a normal response with an error code, as Nacos clients expect, and not a gRPC error. `wire`
+//! decides which requests are valid, and the node decides what they do.
 
 pub(crate) mod authorization;
 mod codec;
@@ -91,6 +91,7 @@ impl Grpc {
         Box::pin(self.open_stream(request)).await
     }
 
+    /// Routes a streaming call by its path: to xDS, to a watch of services, or to the Nacos stream for pushes.
     async fn open_stream(&self, mut request: Request<Incoming>) -> Response<Body> {
         if let Some(path) = crate::xds::served_path(request.uri().path()) {
             *request.uri_mut() = Uri::from_static(path);
@@ -114,7 +115,8 @@ impl Grpc {
         }
     }
 
-    /// Answers a unary call. The reservation of the response is kept until the response is sent.
+    /// Reads and answers a unary Nacos call. The memory that is reserved for the response is released only when the
+    /// response has been sent.
     async fn call_unary(&self, request: Request<Incoming>, connection: &Arc<Connection>) -> Response<Body> {
         let (head, body) = request.into_parts();
         let Ok((message, reservation)) = self.read_message(body, connection).await else {

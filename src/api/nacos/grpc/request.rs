@@ -10,12 +10,12 @@ use roster_engine::{
 };
 use roster_model::{
     CONSISTENCY, ClusterFilter, Consistency, ConsistencyError, PersistentOperation, Proposal, Published, RegistryError,
-    ServiceKey,
+    Sdk, ServiceKey,
 };
 use roster_runtime::{
     Runtime,
     connection::{BudgetError, Connection, Connections, Reservation, payload},
-    metrics::{Metrics, RequestResult},
+    metrics::{Metrics, RequestResult, names},
 };
 use roster_wire as wire;
 use roster_wire::{
@@ -33,7 +33,8 @@ const APP: &str = "app";
 /// The program of a client in the audit trail.
 pub(super) const AGENT: &str = "gRPC";
 
-/// How long a read waits for a node that is still catching up with the cluster. SDKs time out after 3 s and then try again.
+/// How long a read waits for a node that is still catching up with the cluster. SDKs time out after 3 s and then try
+/// again.
 const CATCHING_UP: Duration = Duration::from_secs(2);
 
 /// The gRPC service `Request`.
@@ -45,7 +46,10 @@ pub(crate) struct UnaryService {
 }
 
 impl UnaryService {
-    /// Answers a request. `over_budget` says why there was no memory to read it.
+    /// Handles one unary Nacos request: authenticates it, performs it unless the node is overloaded, and reserves
+    /// memory for the response. With `over_budget` there was no memory to read the request, and it is refused. Refusals
+    /// are ordinary responses with an error code. `Err` is only for a `ServerCheckRequest` while the node is loading or
+    /// catching up, so that the client tries another node.
     pub(super) async fn request(
         &self,
         payload: Payload,
@@ -64,16 +68,17 @@ impl UnaryService {
         if let Some(rules) = &rules {
             connection.login().rules.get_or_insert_with(|| rules.clone());
         }
-        let mut answer = match (over_budget, kind) {
-            (Some(error), _) => Err(overloaded(kind, error)),
+        let mut answer = match (over_budget.or_else(|| self.shed(kind?, connection)), kind) {
+            (Some(error), _) => Err(overloaded(kind, connection, error)),
             (_, Some(kind)) => self.answer(kind, &principal, connection, &payload).await,
             (_, None) => Err(RequestError::state(302, "RequestHandler Not Found")),
         };
         // The permission may have ended while the request was in progress.
         rules.inspect(|rules| self.authorizer.review(&self.connections, connection, rules));
-        let (mut reserved, bytes) = (Reservation::default(), answer.as_ref().map_or(0, Body::len));
+        let mut reserved = Reservation::default();
+        let bytes = answer.as_ref().map_or(0, Body::len);
         if let Err(error) = self.connections.reserve(&mut reserved, connection, || principal.party(), bytes) {
-            answer = Err(overloaded(kind, error));
+            answer = Err(overloaded(kind, connection, error));
         }
         let mut response = Response::new(self.render(kind, answer, since));
         if !reserved.is_empty() {
@@ -83,10 +88,29 @@ impl UnaryService {
         Ok(response)
     }
 
+    /// Load shedding: on a saturated node, returns the error for a query or registration that has waited too long and
+    /// that the client can do without. Runs before the JSON is decoded. `None` means that the request is served.
+    fn shed(&self, kind: RequestType, connection: &Connection) -> Option<BudgetError> {
+        let is_shed = self.runtime().admission().is_saturated()
+            && match kind {
+                RequestType::ServiceQuery => connection.load().sheds_query(),
+                RequestType::Instance | RequestType::BatchInstance => {
+                    let publications = self.runtime().reader().views().count_publications(connection.id());
+                    connection.load().sheds_registration(publications)
+                }
+                _ => false,
+            };
+        is_shed.then(|| {
+            metrics::counter!(names::REFUSED_MESSAGES, "budget" => "backlog").increment(1);
+            BudgetError::Backlog
+        })
+    }
+
     pub(crate) fn runtime(&self) -> &Runtime {
         self.connections.runtime()
     }
 
+    /// Encodes a result as the payload of the response, and counts the request and its duration in the metrics.
     fn render(&self, kind: Option<RequestType>, answer: Result<Body, RequestError>, since: Instant) -> Payload {
         let code = answer.as_ref().map_or_else(|refusal| refusal.code, |_| 0);
         let response = kind.map_or("ErrorResponse", RequestType::response);
@@ -107,7 +131,9 @@ impl UnaryService {
         payload(class, String::new(), body)
     }
 
-    /// Makes the same checks as Nacos, in the same order, and then performs the request.
+    /// Validates, authorizes and performs a request, with the checks in the order of Nacos. Except for a
+    /// `ServerCheckRequest`, the connection must be set up, for which this waits briefly. A strong read first catches
+    /// up with the Raft leader.
     async fn answer(
         &self,
         kind: RequestType,
@@ -142,7 +168,8 @@ impl UnaryService {
         self.perform(request, connection, principal, app).await
     }
 
-    /// Proposes a change of a persistent instance to the Raft group.
+    /// Registers or deregisters a persistent instance through Raft, and returns the body of the response once that is
+    /// applied.
     async fn persist(
         &self,
         principal: &Principal,
@@ -161,7 +188,8 @@ impl UnaryService {
         Ok(answer)
     }
 
-    /// `app` is the application, if the request names it.
+    /// Executes an authorized request of any type, and returns the body of its response. `app` is the application that
+    /// the request names, or empty.
     async fn perform(
         &self,
         request: Authorized<wire::Request>,
@@ -196,22 +224,24 @@ impl UnaryService {
                 .await
                 .map(|_| wire::batch_registered()),
             wire::Request::Subscribe { service, clusters, subscribe } => {
-                let (asked, of) = (clusters.clone(), service.clone());
-                let input = match subscribe {
-                    true => Input::Subscribe { client, service: of, clusters: asked, app: app.into() },
-                    false => Input::Unsubscribe { client, service: of, clusters: asked },
+                let asked = clusters.clone();
+                let of = service.clone();
+                let input = if subscribe {
+                    Input::Subscribe { client, service: of, clusters: asked, app: app.into() }
+                } else {
+                    Input::Unsubscribe { client, service: of, clusters: asked }
                 };
-                let most = wire::room_for_hosts(&service, &clusters, connection.message_limit());
+                let max_bytes = wire::room_for_hosts(&service, &clusters, connection.message_limit());
                 let ask = |runtime: &Runtime| {
                     let Reply::Snapshot(snapshot) = runtime.handle(input.clone())? else {
                         unreachable!("a subscription is answered with a list")
                     };
                     let snapshot =
                         if subscribe || principal.may_read(&service) { snapshot } else { ListSnapshot::default() };
-                    match runtime.list(&snapshot, most) {
-                        // Clients ignore the list in the response to an unsubscription, so an empty one is sent if it is too
-                        // long.
-                        Err(NodeError::TooLong(_)) if !subscribe => runtime.list(&ListSnapshot::default(), most),
+                    match runtime.list(&snapshot, max_bytes) {
+                        // Clients ignore the list in the response to an unsubscription, so an empty one is sent if it
+                        // is too long.
+                        Err(NodeError::TooLong(_)) if !subscribe => runtime.list(&ListSnapshot::default(), max_bytes),
                         list => list,
                     }
                 };
@@ -222,16 +252,18 @@ impl UnaryService {
             wire::Request::Query { service, clusters, healthy_only } => {
                 let selection =
                     Selection { filter: ClusterFilter::parse(&clusters), healthy_only, ..Selection::default() };
-                let most = wire::room_for_hosts(&service, &clusters, connection.message_limit());
+                let max_bytes = wire::room_for_hosts(&service, &clusters, connection.message_limit());
                 let ask = |runtime: &Runtime| {
                     let now = runtime.clock().now();
-                    runtime.list(&runtime.reader().snapshot(now, &service, Some(&client), selection.clone())?, most)
+                    runtime
+                        .list(&runtime.reader().snapshot(now, &service, Some(&client), selection.clone())?, max_bytes)
                 };
                 let list = self.read(ask).await.map_err(|rejection| unlisted(&rejection, connection, &service))?;
                 Ok(wire::service_view(&ServiceInfo { service: &service, clusters: &clusters, list: &list }, None))
             }
             wire::Request::List { group, page, size } => {
-                // After an error, Spring Cloud Gateway 4.3.0 deletes all its located routes. So old names are better than none.
+                // After an error, Spring Cloud Gateway 4.3.0 deletes all its located routes. So old names are better
+                // than none.
                 let _ = self.catch_up().await;
                 let (count, names) = self.runtime().reader().views().names(&group, page, size);
                 wire::service_list(count, &names, connection.message_limit())
@@ -240,13 +272,14 @@ impl UnaryService {
         }
     }
 
-    /// Waits a moment for a node that is catching up. Fails if it still answers no reads.
+    /// Waits up to [`CATCHING_UP`] if this node is still catching up with Raft after its start. Fails if the node still
+    /// refuses reads then.
     async fn catch_up(&self) -> Result<(), NodeError> {
         self.read(|runtime| runtime.reader().available().map(drop)).await
     }
 
-    /// Reads from the node. If the node is still catching up with the cluster, this waits for up to [`CATCHING_UP`]. It usually
-    /// takes less than a second, and not every program tries again after an error.
+    /// Reads from the node. If the node is still catching up with the cluster, this waits for up to [`CATCHING_UP`]. It
+    /// usually takes less than a second, and not every program tries again after an error.
     pub(crate) async fn read<T>(&self, ask: impl Fn(&Runtime) -> Result<T, NodeError>) -> Result<T, NodeError> {
         let mut answer = ask(self.connections.runtime());
         if let Err(NodeError::Recovering) = answer {
@@ -257,6 +290,7 @@ impl UnaryService {
         answer
     }
 
+    /// Changes the ephemeral instances that this connection publishes for a service.
     async fn write(
         &self,
         connection: &Connection,
@@ -267,37 +301,45 @@ impl UnaryService {
         self.connections.write(connection, input).await.map_err(|rejection| refusal(&rejection))
     }
 
+    /// Passes an input to the engine, and converts its error to a Nacos error.
     pub(crate) fn handle(&self, input: Input) -> Result<Reply, RequestError> {
         self.connections.runtime().handle(input).map_err(|rejection| refusal(&rejection))
     }
 }
 
-/// The error when a memory limit is reached. It has the response type of the request, because SDKs retry other types at once.
-fn overloaded(kind: Option<RequestType>, error: BudgetError) -> RequestError {
-    let refusal = if kind.is_some() { RequestError::typed } else { RequestError::state };
+/// The error 503 for a request that is refused for lack of memory, or shed under load. It has the response type of the
+/// request, because the Java SDK retries other types at once. The Go and Rust SDKs get an `ErrorResponse` instead:
+/// otherwise neither would register again, and Go would see an empty list.
+fn overloaded(kind: Option<RequestType>, connection: &Connection, error: BudgetError) -> RequestError {
+    let is_typed = kind.is_some() && !matches!(Sdk::of(&connection.agent()), Sdk::Go | Sdk::Rust);
+    let refusal = if is_typed { RequestError::typed } else { RequestError::state };
     refusal(503, error.to_string())
 }
 
-/// Whether a request returns a list of instances.
+/// Whether a request is a query for instances or a subscription, the two that can ask for a strong read. False for an
+/// unsubscription.
 fn reads(request: &wire::Request) -> bool {
     matches!(request, wire::Request::Query { .. } | wire::Request::Subscribe { subscribe: true, .. })
 }
 
+/// Converts an error of the engine to a Nacos error, in the form that makes SDKs retry only if that can help.
 pub(crate) fn refusal(rejection: &NodeError) -> RequestError {
     match rejection {
-        // The same error as from a Nacos server that is starting. It must not have the response type of the request, because the
-        // Go SDK would take that for an empty list.
+        // The same error as from a Nacos server that is starting. It must not have the response type of the request,
+        // because the Go SDK would take that for an empty list.
         NodeError::Recovering | NodeError::Unavailable(_) | NodeError::Late => {
             RequestError::state(300, rejection.to_string())
         }
         // The same request would fail again, and SDKs do not retry an error with the response type of the request.
-        NodeError::Registry(RegistryError::NoRoom(_)) => RequestError::typed(rejection.code(), rejection.to_string()),
+        NodeError::Registry(RegistryError::NoRoom(_) | RegistryError::InstanceQuota(..)) => {
+            RequestError::typed(rejection.code(), rejection.to_string())
+        }
         _ => RequestError::thrown(rejection.code(), rejection.to_string()),
     }
 }
 
-/// The error when a proposal failed. It has the response type of the request, because SDKs retry other types, and the change may
-/// have been made. The caller has to check that.
+/// Converts the failure of a Raft proposal or a strong read to a Nacos error. Unless the engine rejected the request,
+/// it has code 500 and the response type of the request, so that SDKs do not retry a change that may have been made.
 pub(super) fn failed(failure: GroupError) -> RequestError {
     match failure {
         GroupError::Rejected(rejection) => refusal(&rejection),
@@ -318,8 +360,8 @@ fn unlisted(rejection: &NodeError, reader: &Connection, service: &ServiceKey) ->
     }
 }
 
-/// The error when a response is larger than the client accepts. The client would close its connection if it got the response.
-/// The error has the response type of the request, because SDKs retry other types at once.
+/// The error when a response is larger than the client accepts. The client would close its connection if it got the
+/// response. The error has the response type of the request, because SDKs retry other types at once.
 fn too_long(reader: &Connection, bytes: usize, advice: &str) -> RequestError {
     let limit = reader.message_limit();
     RequestError::typed(500, format!("The list takes {bytes} bytes, and this client reads {limit} at most. {advice}"))

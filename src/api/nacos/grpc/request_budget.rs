@@ -1,7 +1,7 @@
 //! Reads the message of a unary request, and reserves memory for its bytes as they arrive.
 //!
-//! If there is not enough memory, the rest is read and dropped, and the handler gets an empty message of the same type instead. So
-//! the client gets an error with the response type that it expects.
+//! If there is not enough memory, the rest is read and dropped, and the handler gets an empty message of the same type
+//! instead. So the client gets an error with the response type that it expects.
 
 use axum::body::Bytes;
 use bytes::BytesMut;
@@ -23,13 +23,15 @@ const PREFIX: usize = 5;
 const INFLATION: usize = 1_032;
 
 impl Grpc {
-    /// The message with its prefix, and its reservation or why there is none. Of a message that is too long only the beginning.
+    /// Reads a unary request's message, with its gRPC prefix, and returns it with its memory reservation. If the budget
+    /// is used up, returns a message without a body and the error. Stops reading a message that exceeds the size limit.
     pub(crate) async fn read_message(
         &self,
         mut body: Incoming,
         connection: &Connection,
     ) -> hyper::Result<(Bytes, Result<Reservation, BudgetError>)> {
-        let (mut message, mut reservation) = (BytesMut::new(), Reservation::default());
+        let mut message = BytesMut::new();
+        let mut reservation = Reservation::default();
         let mut reserve = |message: &[u8], bytes| {
             self.connections.reserve(&mut reservation, connection, || self.party(message, connection), bytes)
         };
@@ -57,7 +59,8 @@ impl Grpc {
         Ok((message.freeze(), reserved.map(|()| reservation)))
     }
 
-    /// Who sends the message that starts with these bytes. If they have no token, the earlier requests of the connection tell.
+    /// The caller whose memory quota pays for the message that starts with these bytes. Without a valid token in them,
+    /// that is the user of the connection's last session, if any.
     fn party(&self, begin: &[u8], connection: &Connection) -> Party {
         let headers = metadata(begin).headers;
         let party = self.authorizer.authenticate_token(credentials(Some(&headers)), connection.peer().ip()).party();
@@ -75,7 +78,8 @@ fn is_too_long(begin: &[u8]) -> bool {
     })
 }
 
-/// The metadata of the message that starts with these bytes. Empty if it is not at the start, where all clients write it.
+/// The metadata of the message that starts with these bytes. Empty if it is not at the start, where all clients write
+/// it.
 fn metadata(begin: &[u8]) -> Metadata {
     let read = || {
         let mut rest = begin.get(PREFIX..)?;

@@ -5,7 +5,7 @@ use roster_model::limits;
 use roster_wire::peer::Phase;
 use tonic::{Code, Status, body::Body};
 
-/// The path is none of the two gRPC methods.
+/// The `UNIMPLEMENTED` status for a path that is no gRPC method of this server.
 pub(crate) fn method_not_found(path: &str) -> Status {
     Status::unimplemented(format!("Method not found: {}", path.trim_start_matches('/')))
 }
@@ -23,8 +23,8 @@ pub(crate) fn refused_in(phase: Phase) -> Result<(), Status> {
     }
 }
 
-/// Replaces the errors of the gRPC library for unreadable messages by those of Nacos. Our own handlers use neither of these
-/// codes.
+/// Rewrites the statuses with which tonic refuses an oversized message (`OUT_OF_RANGE`) or an undecodable one
+/// (`INTERNAL`) to those that Nacos sends. Other responses are returned unchanged.
 pub(crate) fn as_nacos(mut response: Response<Body>) -> Response<Body> {
     let Some(status) = Status::from_header_map(response.headers()) else {
         return response;

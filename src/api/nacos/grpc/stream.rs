@@ -28,6 +28,8 @@ impl bi_request_stream_server::BiRequestStream for BiStreamService {
     /// The [`Outbound`] in the extensions of the response takes its place.
     type requestBiStreamStream = stream::Empty<Result<Payload, Status>>;
 
+    /// Opens a client's stream: spawns the task that reads its messages, and attaches the queue of pushes to the
+    /// response. Refuses while the node is loading, or if the connection has too many streams.
     async fn request_bi_stream(
         &self,
         request: Request<Streaming<Payload>>,
@@ -70,10 +72,12 @@ struct InboundStream {
 }
 
 impl InboundStream {
+    /// Handles the client's messages until the stream ends. If pushes were sent on this stream, the connection is
+    /// closed too.
     async fn run(mut self, mut inbound: Streaming<Payload>) {
         let (reason, end) = loop {
             match inbound.message().await {
-                Ok(Some(payload)) => self.take(&payload),
+                Ok(Some(payload)) => self.handle_message(&payload),
                 Ok(None) => break (CloseReason::StreamEnded, None),
                 // A client that stops cancels its streams. The system only closes the connections of a killed process.
                 Err(error) if error.code() == Code::Cancelled => {
@@ -91,7 +95,8 @@ impl InboundStream {
         }
     }
 
-    fn take(&mut self, payload: &Payload) {
+    /// Handles one message of the client: the set-up of the connection, or the ack of a push. Others are ignored.
+    fn handle_message(&mut self, payload: &Payload) {
         let Some(metadata) = &payload.metadata else {
             return;
         };
@@ -111,6 +116,9 @@ impl InboundStream {
         }
     }
 
+    /// Handles a `ConnectionSetupRequest`: registers the connection, or closes it if that is refused. The stream of the
+    /// first set-up carries the pushes. A client that negotiates abilities gets a `SetupAckRequest`. A malformed body
+    /// is ignored.
     fn set_up(&mut self, body: &[u8], client_ip: &str) {
         let Some(setup) = wire::decode_setup(body) else {
             return;

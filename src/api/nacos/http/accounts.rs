@@ -116,11 +116,12 @@ const HAS_PERMISSION: Operation = Operation::new(OperationId::HasPermission, has
     .faults(&[403]);
 
 impl NacosCall<'_> {
+    /// The committed users, roles and permissions, if the sender is authorized for this operation.
     fn rules(&self) -> Result<Arc<AccessRules>, NacosError> {
         Ok(self.context.reader()?.committed_access()?)
     }
 
-    /// The name of a user or a role.
+    /// Reads and validates a required parameter with the name of a user or a role.
     fn name(&self, param: &'static str) -> Result<&str, NacosError> {
         let name = self.single(param, "String")?;
         check_account_name(param, name).map(|()| name).map_err(NacosError::validation)
@@ -135,14 +136,17 @@ fn done(version: ApiVersion, text: &str) -> NacosAnswer {
     }
 }
 
+/// Builds the [`NextStep`] that proposes a change of users, roles or permissions to Raft, and then answers with `text`.
 fn propose(call: &NacosCall<'_>, operation: AccessOperation, text: &str) -> NextStep {
     NextStep::propose_for(Proposal::Access(operation), done(call.version, text))
 }
 
+/// Checks a user's password, and answers with an access token.
 fn login(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
-    let (user, password) =
-        (call.single("username", "String")?.to_owned(), call.single("password", "String")?.to_owned());
-    let (authorizer, sender) = (call.api.authorizer.clone(), call.principal.clone());
+    let user = call.single("username", "String")?.to_owned();
+    let password = call.single("password", "String")?.to_owned();
+    let authorizer = call.api.authorizer.clone();
+    let sender = call.principal.clone();
     Ok(NextStep::wait(async move {
         let login = authorizer.log_in(&user, &password, &sender).await?;
         Ok(NacosAnswer::bare(&json!({
@@ -154,17 +158,21 @@ fn login(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     }))
 }
 
-/// Hashes a password and makes a change with it.
+/// Hashes a user's password, proposes the change that `operation` builds from it, and answers with `text`.
 fn with_password(
     call: &NacosCall<'_>,
-    (user, password): (&str, &str),
+    user: &str,
+    password: &str,
     operation: fn(roster_model::User) -> AccessOperation,
     text: &'static str,
 ) -> Result<NextStep, NacosError> {
-    // Also before the slow work.
+    // The proposal is authorized later anyway. Checking now spares the slow hashing for a forbidden request.
     call.authorize(AccessTarget::Account(user.into()))?;
-    let (user, password, version) = (user.to_owned(), password.to_owned(), call.version);
-    let (api, principal) = (call.context.api.clone(), call.principal.clone());
+    let user = user.to_owned();
+    let password = password.to_owned();
+    let version = call.version;
+    let api = call.context.api.clone();
+    let principal = call.principal.clone();
     Ok(NextStep::Wait(Box::pin(async move {
         let user = api.authorizer.user_with(&user, &password, &principal).await?;
         Ok(NextStep::propose_for(Proposal::Access(operation(user)), done(version, text)))
@@ -172,13 +180,16 @@ fn with_password(
 }
 
 fn create_user(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
-    let login = (call.name("username")?, call.single("password", "String")?);
-    with_password(call, login, AccessOperation::CreateUser, "create user ok!")
+    let user = call.name("username")?;
+    let password = call.single("password", "String")?;
+    with_password(call, user, password, AccessOperation::CreateUser, "create user ok!")
 }
 
+/// Sets the password of the user in `username` to `newPassword`, without asking for the old one.
 fn set_password(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
-    let login = (call.name("username")?, call.single("newPassword", "String")?);
-    with_password(call, login, AccessOperation::SetPassword, "update user ok!")
+    let user = call.name("username")?;
+    let password = call.single("newPassword", "String")?;
+    with_password(call, user, password, AccessOperation::SetPassword, "update user ok!")
 }
 
 fn delete_user(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
@@ -186,14 +197,19 @@ fn delete_user(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     Ok(propose(call, AccessOperation::DeleteUser(user.into()), "delete user ok!"))
 }
 
+/// Creates the first admin, with the given password or a random one that the response reveals. Answers with code 409 in
+/// the body if an admin exists.
 fn create_first_admin(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
-    let (authorizer, group, version) = (call.api.authorizer.clone(), call.api.group.clone(), call.version);
-    let (password, principal) = (call.given("password").map(str::to_owned), call.principal.clone());
+    let authorizer = call.api.authorizer.clone();
+    let group = call.api.group.clone();
+    let version = call.version;
+    let password = call.given("password").map(str::to_owned);
+    let principal = call.principal.clone();
     Ok(NextStep::wait(async move {
         let is_given = password.is_some();
         let password = match password {
             Some(password) => password,
-            None => Authorizer::draw_password().map_err(PasswordError::from)?,
+            None => Authorizer::random_password().map_err(PasswordError::from)?,
         };
         let admin = authorizer.user_with(roster_model::FIRST_ADMIN, &password, &principal).await?;
         let created = json!({"username": admin.name, "password": if is_given { MASK } else { &password }});
@@ -211,17 +227,20 @@ fn create_first_admin(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     }))
 }
 
+/// Gives a role to a user.
 fn add_role(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let member = RoleMember { role: call.name("role")?.into(), user: call.name("username")?.into() };
     Ok(propose(call, AccessOperation::AddRole(member), "add role ok!"))
 }
 
+/// Takes a role from the user in `username`, or from all users if none is given.
 fn remove_role(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let operation =
         AccessOperation::RemoveRole(call.single("role", "String")?.into(), call.given("username").map(Into::into));
     Ok(propose(call, operation, "delete role ok!"))
 }
 
+/// Parses the parameters `role`, `resource` and `action`.
 fn permission(call: &NacosCall<'_>) -> Result<Permission, NacosError> {
     Ok(Permission {
         role: call.name("role")?.into(),
@@ -230,6 +249,7 @@ fn permission(call: &NacosCall<'_>) -> Result<Permission, NacosError> {
     })
 }
 
+/// Answers whether exactly this permission is stored. Wider permissions that cover it do not count.
 fn has_permission(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let asked = permission(call)?;
     let found = call.rules()?.permissions().any(|permission| *permission == asked);
@@ -240,21 +260,25 @@ fn has_permission(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     })
 }
 
+/// All users as JSON, with masked passwords.
 fn users(call: &NacosCall<'_>) -> Result<Vec<Value>, NacosError> {
     Ok(call.rules()?.users().map(|name| json!({"username": name, "password": "***"})).collect())
 }
 
+/// All pairs of a role and its user, as JSON.
 fn roles(call: &NacosCall<'_>) -> Result<Vec<Value>, NacosError> {
     Ok(call.rules()?.members().map(|member| json!({"role": member.role, "username": member.user})).collect())
 }
 
+/// All permissions of all roles, as JSON.
 fn permissions(call: &NacosCall<'_>) -> Result<Vec<Value>, NacosError> {
     let shown =
         |one: &Permission| json!({"role": one.role, "resource": one.resource.as_str(), "action": one.action.text()});
     Ok(call.rules()?.permissions().map(shown).collect())
 }
 
-/// A page of the entries that have the given values in `fields`.
+/// Answers with a page of `all`, filtered by the request's parameters that `fields` names. `search=blur` matches
+/// substrings.
 fn list(call: &NacosCall<'_>, mut all: Vec<Value>, fields: &[&str]) -> Result<NextStep, NacosError> {
     let page = call.required_page(1)?;
     let is_blur = call.params.text("search") == "blur";
@@ -275,7 +299,8 @@ fn list(call: &NacosCall<'_>, mut all: Vec<Value>, fields: &[&str]) -> Result<Ne
     }))
 }
 
-/// The different values of `field` that contain the given text.
+/// Answers with the values of `field` in `all` that contain the request's parameter of the same name. Consecutive
+/// duplicates are dropped.
 fn names(call: &NacosCall<'_>, all: &[Value], field: &'static str) -> Result<NextStep, NacosError> {
     let given = call.single(field, "String")?;
     let mut names: Vec<&str> = all.iter().filter_map(|entry| entry[field].as_str()).collect();

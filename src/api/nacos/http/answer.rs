@@ -46,7 +46,7 @@ impl NacosAnswer {
         Self::Bare(encoded(data))
     }
 
-    /// The step of an operation that only returns data.
+    /// Ends a handler with `data` as its JSON result, which the v2 and v3 APIs wrap.
     pub(super) fn json(data: &impl Serialize) -> NextStep {
         Self::of(data).into()
     }
@@ -78,7 +78,7 @@ impl NacosAnswer {
     }
 }
 
-/// The wrapper that some v1 operations use.
+/// Wraps data as `{"code": 200, "message": null, "data": …}`, as some v1 operations do (Nacos `RestResult`).
 pub(super) fn rest(data: &Value) -> Value {
     json!({"code": 200, "message": null, "data": data})
 }

@@ -45,7 +45,8 @@ pub(super) const REGISTER_OR_BEAT: Operation = Operation::new(OperationId::Regis
 const BEAT_OK: u32 = 10_200;
 const BEAT_UNKNOWN: u32 = 20_404;
 
-/// The v3 API has no operation for heartbeats. A registration with `heartBeat=true` is one, and changes nothing else.
+/// Registers an instance, or with `heartBeat=true` only records its heartbeat, because the v3 API has no separate
+/// operation for that. The heartbeat of an unknown instance is an error, and registers nothing.
 fn register_or_beat(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     if !call.flag("heartBeat", false)? {
         return instance::register(call);
@@ -53,14 +54,15 @@ fn register_or_beat(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let service = call.service()?;
     let (ip, port) = call.address()?;
     let input = Input::write(ClientId::address(ip, port), service, WriteOperation::Beat(None));
-    let answer = |reply| match of(&reply) {
+    let answer = |reply| match beat_outcome(&reply) {
         Beat::Alive { .. } => Ok(NacosAnswer::Done),
         Beat::Unknown => Err(NacosError::UnknownInstance),
     };
     Ok(NextStep::Write(Box::new(input), Box::new(answer)))
 }
 
-/// Handles a heartbeat. If it contains the instance, an unknown instance is registered.
+/// Handles a heartbeat of the v1 or v2 API. An unknown instance is registered if the parameter `beat` describes it.
+/// Otherwise, and if the address is missing, the response has the code that makes the client register again.
 fn beat(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let service = call.grouped_service()?;
     let switches = call.api.switches();
@@ -77,19 +79,20 @@ fn beat(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
         None => match call.address() {
             Ok((ip, port)) => (ClientId::address(ip, port), None, None),
             Err(NacosError::Missing { .. }) => {
-                return call.authorize(service).map(|_| result(Beat::Unknown, &switches).into());
+                return call.authorize(service).map(|_| beat_response(Beat::Unknown, &switches).into());
             }
             Err(fault) => return Err(fault),
         },
     };
-    let answer = move |reply| match (of(&reply), illegal) {
+    let answer = move |reply| match (beat_outcome(&reply), illegal) {
         (Beat::Unknown, Some(illegal)) => Err(NacosError::validation(illegal)),
-        (beat, _) => Ok(result(beat, &switches)),
+        (beat, _) => Ok(beat_response(beat, &switches)),
     };
     Ok(NextStep::Write(Box::new(Input::write(client, service, WriteOperation::Beat(instance))), Box::new(answer)))
 }
 
-fn of(reply: &Reply) -> Beat {
+/// Extracts the outcome of a heartbeat from the engine's reply. Any other reply counts as an unknown instance.
+fn beat_outcome(reply: &Reply) -> Beat {
     match reply {
         Reply::Beat(beat) => *beat,
         // Another node may answer anything. The client then registers again, which is always right.
@@ -97,7 +100,8 @@ fn of(reply: &Reply) -> Beat {
     }
 }
 
-fn result(beat: Beat, switches: &Switches) -> NacosAnswer {
+/// The response to a heartbeat: whether the instance is known, and the interval until the next heartbeat.
+fn beat_response(beat: Beat, switches: &Switches) -> NacosAnswer {
     let (code, interval) = match beat {
         Beat::Alive { interval } => (BEAT_OK, interval),
         Beat::Unknown => (BEAT_UNKNOWN, switches.client_beat()),

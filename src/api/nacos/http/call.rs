@@ -33,7 +33,8 @@ impl<'a> NacosCall<'a> {
     /// The request to `route`.
     pub(super) fn new(context: &'a Context, route: &Route, version: ApiVersion) -> Self {
         let Context { api, params, principal, .. } = context;
-        let (reads, is_checked) = (route.method.reads(), !route.path.starts_with("/v3/admin/core/"));
+        let reads = route.method.reads();
+        let is_checked = !route.path.starts_with("/v3/admin/core/");
         Self { api, context, params, version, reads, is_checked, principal }
     }
 
@@ -42,26 +43,28 @@ impl<'a> NacosCall<'a> {
         self.api.connections.settings().metadata
     }
 
-    /// See [`Context::authorize`].
+    /// Checks that the sender may perform this operation on `value`, and returns the proof. See [`Context::authorize`].
     pub(super) fn authorize<T: Protected>(&self, value: T) -> Result<Authorized<T>, NacosError> {
         Ok(self.context.authorize(value)?)
     }
 
-    /// The current state of a service. `None` if lists do not show it.
+    /// Checks the sender's permission for a service, and returns its current state. `None` if lists of services do not
+    /// show it. Fails while this node does not have all data.
     pub(super) fn listed(&self, service: &ServiceKey) -> Result<Option<ServiceView>, NacosError> {
         let service = self.authorize(service)?;
         let found = self.api.reader(&service).complete()?.find(&service);
         Ok(found.map(|service| service.view()).filter(|view| view.listed))
     }
 
-    /// The parameter `metadata`.
+    /// Parses the parameter `metadata`, which is empty if it is missing. Fails if it is malformed or too long.
     pub(super) fn metadata(&self) -> Result<Metadata, NacosError> {
         let given = self.params.text("metadata");
         // The v1 API trims the value.
         metadata::parse(if self.version == ApiVersion::V1 { given.trim() } else { given }, self.metadata_limit())
     }
 
-    /// The error for a required parameter that is missing or empty.
+    /// The error for a required parameter that is missing or empty. `kind` is its Java type, which the texts of Nacos
+    /// name. Reads of the v2 API have texts of their own.
     fn missing(&self, name: &'static str, kind: &'static str) -> NacosError {
         if self.version != ApiVersion::V2 || !self.reads {
             return NacosError::Missing { name, kind };
@@ -78,17 +81,19 @@ impl<'a> NacosCall<'a> {
         Some(self.params.text(name).trim()).filter(|given| !given.is_empty())
     }
 
-    /// The trimmed value of a required parameter.
+    /// The trimmed value of a parameter. Fails if it is missing or blank. `kind` is its Java type, for the error text.
     pub(super) fn required(&self, name: &'static str, kind: &'static str) -> Result<&str, NacosError> {
         self.given(name).ok_or(NacosError::Missing { name, kind })
     }
 
-    /// Like [`NacosCall::required`], with the error text of operations that read their parameters one by one.
+    /// The trimmed value of a parameter. Fails like [`NacosCall::required`] if it is missing or blank, but with the
+    /// text that Nacos has for a missing Spring `@RequestParam` of the Java type `kind`.
     pub(super) fn required_single(&self, name: &'static str, kind: &'static str) -> Result<&str, NacosError> {
         self.given(name).ok_or(NacosError::MissingSingle { name, kind })
     }
 
-    /// A required parameter that may be empty, with the error text of operations that read their parameters one by one.
+    /// The untrimmed value of a required parameter, which may be empty. If it is absent, the error has the text that
+    /// Nacos has for a missing Spring `@RequestParam` of the Java type `kind`.
     pub(super) fn single(&self, name: &'static str, kind: &'static str) -> Result<&'a str, NacosError> {
         self.params.get(name).ok_or(NacosError::MissingSingle { name, kind })
     }
@@ -104,7 +109,8 @@ impl<'a> NacosCall<'a> {
         name.split_once("@@").unwrap_or((self.params.text("groupName"), name))
     }
 
-    /// The service that the request is for.
+    /// Parses and validates the service in `namespaceId`, `groupName` and the required `serviceName`, which may be
+    /// `group@@name`. Checks neither permissions nor that the service exists.
     pub(super) fn service(&self) -> Result<ServiceKey, NacosError> {
         let given = self.params.text("serviceName");
         let v1 = self.version == ApiVersion::V1;
@@ -121,7 +127,8 @@ impl<'a> NacosCall<'a> {
         Ok(ServiceKey::new(self.params.text("namespaceId"), group, name)?)
     }
 
-    /// Like [`NacosCall::service`], for operations that read their parameters one by one in the v1 and v2 APIs.
+    /// Parses the request's service like [`NacosCall::service`]. Only the error for an absent `serviceName` differs: in
+    /// v1 and v2 it has the text for a missing Spring `@RequestParam`.
     pub(super) fn single_service(&self) -> Result<ServiceKey, NacosError> {
         if self.version != ApiVersion::V3 && self.params.get("serviceName").is_none() {
             return Err(NacosError::MissingSingle { name: "serviceName", kind: "String" });
@@ -138,13 +145,13 @@ impl<'a> NacosCall<'a> {
         self.service()
     }
 
-    /// Namespace and group, for operations without a service. The name is empty.
+    /// Validates `namespaceId` and `groupName`, and returns them as a key with an empty service name.
     pub(super) fn group(&self) -> Result<ServiceKey, NacosError> {
         Ok(ServiceKey::new(self.params.text("namespaceId"), self.params.text("groupName"), "")?)
     }
 
-    /// IP and port of the instance, which identify its client. Lists use the same parameter names for something else, see
-    /// `udp_subscription.rs`.
+    /// Validates and returns the required parameters `ip` and `port` of an instance, which also identify its HTTP
+    /// client.
     pub(super) fn address(&self) -> Result<(&str, u16), NacosError> {
         let ip = self.params.text("ip");
         check_param(ParamName::Ip, ip)?;
@@ -177,8 +184,8 @@ impl<'a> NacosCall<'a> {
         Ok(self.given_cluster()?.unwrap_or(DEFAULT_CLUSTER))
     }
 
-    /// Checks cluster names that are separated by commas. Reads of the v2 and v3 APIs accept any text and find nothing for
-    /// invalid names.
+    /// Validates cluster names that are separated by commas, and returns the text unchanged. Reads of the v2 and v3
+    /// APIs skip the check, and simply find nothing for an invalid name.
     pub(super) fn legal_clusters<'b>(&self, given: &'b str) -> Result<&'b str, NacosError> {
         if self.version == ApiVersion::V1 || !self.reads {
             given.split(',').try_for_each(|cluster| check_param(ParamName::Cluster, cluster))?;
@@ -186,7 +193,8 @@ impl<'a> NacosCall<'a> {
         Ok(given)
     }
 
-    /// A boolean of an instance.
+    /// Parses a boolean parameter, with `default` if it is missing. An unknown word is false in v1, and an error in v2
+    /// and v3.
     pub(super) fn flag(&self, name: &str, default: bool) -> Result<bool, NacosError> {
         let given = self.params.text(name).trim().to_ascii_lowercase();
         match (given.as_str(), self.version) {
@@ -198,14 +206,14 @@ impl<'a> NacosCall<'a> {
         }
     }
 
-    /// Whether the instance is ephemeral. If the request does not say it, a switch decides in the v1 API, and `true` is the
-    /// default in the others.
+    /// Parses the parameter `ephemeral`. The default is true, except in the v1 API, where operators set it with a Nacos
+    /// switch.
     pub(super) fn ephemeral(&self) -> Result<bool, NacosError> {
         let default = self.version != ApiVersion::V1 || self.api.switches().ephemeral_by_default();
         self.flag("ephemeral", default)
     }
 
-    /// A boolean of a read. In the v1 API everything except `true` is false.
+    /// Parses a boolean parameter of a read operation, false if it is missing. In v1 everything except `true` is false.
     pub(super) fn read_flag(&self, name: &str) -> Result<bool, NacosError> {
         match self.version {
             ApiVersion::V1 => Ok(self.params.text(name).eq_ignore_ascii_case("true")),
@@ -213,12 +221,13 @@ impl<'a> NacosCall<'a> {
         }
     }
 
-    /// A boolean without a default.
+    /// Parses a boolean parameter. `None` if it is missing or blank.
     pub(super) fn optional_flag(&self, name: &str) -> Result<Option<bool>, NacosError> {
         self.given(name).map(|_| self.flag(name, false)).transpose()
     }
 
-    /// An optional page number or page size. Numbers out of range become the nearest valid number.
+    /// Parses an integer parameter, such as a page number, and clamps it to the range of `i32`. `None` if it is missing
+    /// or blank, and an error if it is no number.
     pub(super) fn integer(&self, name: &str) -> Result<Option<i32>, NacosError> {
         let read = |given: &str| match given.parse::<i32>().map_err(|fault| *fault.kind()) {
             Ok(number) => Ok(number),
@@ -229,7 +238,8 @@ impl<'a> NacosCall<'a> {
         self.given(name).map(read).transpose()
     }
 
-    /// Like [`NacosCall::integer`], with a default. Without a default the parameter is required.
+    /// Parses an integer parameter, which is required unless it has a `default`. A text that is no number counts as 0
+    /// in the v1 API, and is an error in the others.
     pub(super) fn number(&self, name: &'static str, default: Option<i32>) -> Result<i32, NacosError> {
         match (self.integer(name), self.version) {
             (Ok(given), _) => given.or(default).ok_or(NacosError::Missing { name, kind: "int" }),
@@ -239,13 +249,14 @@ impl<'a> NacosCall<'a> {
         }
     }
 
-    /// The weight of the instance. An error if it is out of range.
+    /// Parses the parameter `weight`, 1 if it is missing. Fails unless it is a number from 0 to 10,000.
     pub(super) fn weight(&self) -> Result<f64, NacosError> {
         let weight = self.given("weight").map_or(Ok(1.0), NacosError::parsed)?;
         if limits::WEIGHTS.contains(&weight) { Ok(weight) } else { Err(NacosError::weight()) }
     }
 
-    /// The instance with all values that an operator may set.
+    /// Builds and validates an instance from the parameters that an operator may set: address, cluster, weight,
+    /// `enabled` and metadata.
     pub(super) fn settings(&self) -> Result<Instance, NacosError> {
         let (ip, port) = self.address()?;
         let enabled = if self.version == ApiVersion::V1 { self.flag("enable", true)? } else { true };
@@ -274,6 +285,7 @@ impl<'a> NacosCall<'a> {
     }
 }
 
+/// The error for a `serviceName` that lacks the form `group@@name`.
 fn not_grouped() -> NacosError {
     NacosError::validation("Param 'serviceName' is illegal, it should be format as 'groupName@@serviceName'")
 }

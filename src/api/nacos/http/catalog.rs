@@ -1,7 +1,7 @@
 //! Lists of services and their instances for operators.
 //!
-//! The page size is not limited, so that a caller can read everything in one request. Services are read one by one, without the
-//! lock of the node.
+//! The page size is not limited, so that a caller can read everything in one request. Services are read one by one,
+//! without the lock of the node.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -80,6 +80,7 @@ const CONSOLE_INSTANCES: Operation = Operation::new(OperationId::ListAllInstance
     .params(&[SERVICE, NAMESPACE, GROUP, ONE_CLUSTER, HEALTHY_ONLY, PAGE, PAGE_SIZE, STRONG])
     .faults(&[404, 503]);
 
+/// Answers with a page of the services that match the name patterns, each with its counts or with its instances.
 fn services(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let v1 = call.version == V1;
     // In the v1 API numbers below 1 mean 1.
@@ -91,7 +92,8 @@ fn services(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
         group: call.params.text(GROUP_PATTERN.name).trim(),
         name: call.params.text(NAME_PATTERN.name).trim(),
     };
-    let (mut count, mut found) = (0, Vec::new());
+    let mut count = 0;
+    let mut found = Vec::new();
     for service in call.api.matching_services(&search)? {
         if page.range().contains(&count) {
             found.push(service);
@@ -134,6 +136,7 @@ struct CatalogEntry {
 }
 
 impl CatalogEntry {
+    /// The row of a service in the catalog: its counts, and whether its protection threshold is reached.
     fn new(service: &ServiceKey, summary: ServiceSummary) -> Self {
         let ServiceSummary { clusters, instances, healthy, threshold } = summary;
         let protects = instances > 0 && healthy as f64 / instances as f64 <= threshold.unwrap_or(0.0);
@@ -199,6 +202,7 @@ impl From<(Arc<Service>, ServiceView)> for ServiceWithInstances {
 }
 
 impl ServiceWithInstances {
+    /// The JSON form of the service, with its instances grouped by cluster, for the v1 or the v3 API.
     fn shown(&self, v1: bool) -> ServiceWithInstancesView<'_> {
         let empty = |settings: &ClusterMetadata| ClusterView {
             cluster_name: (),
@@ -233,6 +237,7 @@ impl ServiceWithInstances {
 }
 
 impl<'a> HostView<'a> {
+    /// The reduced JSON form of an instance in the v1 catalog.
     fn short(instance: &'a Instance) -> Self {
         let Instance { ip, port, weight, enabled, healthy, metadata, .. } = instance;
         Self::Short {
@@ -246,6 +251,7 @@ impl<'a> HostView<'a> {
     }
 }
 
+/// Answers with the settings of one service and of its clusters, in the form of the v1 catalog.
 fn service(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     if call.given("serviceName").is_none() {
         return Err(NacosError::absent("service @@ is not found!"));
@@ -275,6 +281,8 @@ fn service(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     })))
 }
 
+/// Answers with a page of a service's instances: those of one cluster in v1, and filtered by health and `enabled` in
+/// v2.
 fn instances(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     call.required_single("serviceName", "String")?;
     if call.version == V1 {
@@ -289,7 +297,8 @@ fn instances(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
         return instances_of_cluster(call, page);
     }
     let is = |wanted: Option<bool>, value: bool| wanted.is_none_or(|wanted| wanted == value);
-    let (healthy, enabled) = (call.optional_flag("healthyOnly")?, call.optional_flag("enabledOnly")?);
+    let healthy = call.optional_flag("healthyOnly")?;
+    let enabled = call.optional_flag("enabledOnly")?;
     let mut chosen = call.publishers(&service)?.unwrap_or_default();
     chosen.retain(|it| is(healthy, it.instance.healthy) && is(enabled, it.instance.enabled));
     chosen.sort_by(|a, b| a.instance.cluster.cmp(&b.instance.cluster));
@@ -308,10 +317,12 @@ struct CatalogInstancesV2<'a> {
     count: usize,
 }
 
+/// The JSON forms of instances, as operators see them.
 fn hosts<'a>(service: &'a ServiceKey, instances: &'a [PublishedInstance]) -> Vec<wire::HostJson<'a>> {
     instances.iter().map(|it| it.host(service)).collect()
 }
 
+/// Answers with a page of the instances in one cluster of a service, for the v1 catalog.
 fn instances_of_cluster(call: &NacosCall<'_>, page: PageRange) -> Result<NextStep, NacosError> {
     #[derive(Serialize)]
     struct List<'a> {
@@ -327,6 +338,7 @@ fn instances_of_cluster(call: &NacosCall<'_>, page: PageRange) -> Result<NextSte
     Ok(NacosAnswer::json(&List { list: hosts(&service, &page.of(chosen)), count }))
 }
 
+/// Answers with a page of a service's instances, including disabled ones, for the v3 console API.
 fn console_instances(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let page = call.console_page()?;
     let (service, chosen) = instance::listed(call)?;

@@ -58,14 +58,16 @@ const SUBSCRIBERS: Operation = Operation::new(OperationId::ListSubscribingClient
 
 const RESPONSIBLE: Operation = Operation::new(OperationId::GetResponsibleNode, responsible).params(&[IP, PORT]);
 
+/// Answers with the ids of all clients that this node knows.
 fn clients(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let all = call.api.reader(&call.authorize(AllServices(None))?).complete()?.clients();
     let ids: Vec<String> = all.map(|client| client.id.to_string()).collect();
     Ok(NacosAnswer::json(&ids))
 }
 
-/// The client that the request is for: its id, its details, and when it last changed.
-fn found(call: &NacosCall<'_>) -> Result<(ClientId, ClientDetail, Millis), NacosError> {
+/// Looks up the client in `clientId`: its id, its details, and when it last changed. Fails if it is unknown, or if the
+/// sender lacks the permission for all namespaces.
+fn requested_client(call: &NacosCall<'_>) -> Result<(ClientId, ClientDetail, Millis), NacosError> {
     let id = ClientId::from(call.single(CLIENT_ID.name, "String")?);
     let now = call.api.connections.runtime().clock().now();
     match call.api.reader(&call.authorize(AllServices(None))?).client(now, &id)? {
@@ -74,8 +76,9 @@ fn found(call: &NacosCall<'_>) -> Result<(ClientId, ClientDetail, Millis), Nacos
     }
 }
 
+/// Answers with the details of the client in `clientId`: its kind, its address and, for a connection, its SDK.
 fn client(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
-    let (id, detail, updated) = found(call)?;
+    let (id, detail, updated) = requested_client(call)?;
     let (ip, port) = id.host_port();
     let connected = !id.is_address();
     let mut shown = json!({
@@ -101,7 +104,8 @@ fn client(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     Ok(NacosAnswer::json(&shown))
 }
 
-/// One service of a client, with what the client publishes or subscribes to there.
+/// The JSON entry for one service of a client, with the instance that it has registered there (`publisher`) or its
+/// subscription (`subscriber`). Before v3, the one that is null is left out.
 fn service_of(call: &NacosCall<'_>, service: &ServiceKey, publisher: Value, subscriber: Value) -> Value {
     if call.version == V3 {
         return json!({
@@ -121,16 +125,20 @@ fn service_of(call: &NacosCall<'_>, service: &ServiceKey, publisher: Value, subs
     shown
 }
 
+/// Answers with the instances that the client in `clientId` has registered.
 fn published(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
-    let (_, detail, _) = found(call)?;
+    let (_, detail, _) = requested_client(call)?;
     let instances = detail.publishes.iter().flat_map(|(service, content)| {
-        content.instances().iter().map(move |instance| service_of(call, service, place(call, instance), Value::Null))
+        content
+            .instances()
+            .iter()
+            .map(move |instance| service_of(call, service, address_json(call, instance), Value::Null))
     });
     Ok(NacosAnswer::json(&instances.collect::<Vec<_>>()))
 }
 
-/// The address of an instance.
-fn place(call: &NacosCall<'_>, instance: &Instance) -> Value {
+/// The IP, port and cluster of an instance, as JSON of the request's API version.
+fn address_json(call: &NacosCall<'_>, instance: &Instance) -> Value {
     let Instance { ip, port, cluster, .. } = instance;
     if call.version == V3 {
         return json!({"clientId": null, "ip": ip, "port": port, "clusterName": cluster});
@@ -138,8 +146,9 @@ fn place(call: &NacosCall<'_>, instance: &Instance) -> Value {
     json!({"ip": ip, "port": port, "cluster": cluster})
 }
 
+/// Answers with the services that the client in `clientId` subscribes to.
 fn subscribed(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
-    let (id, ClientDetail { subscribes, .. }, _) = found(call)?;
+    let (id, ClientDetail { subscribes, .. }, _) = requested_client(call)?;
     let (ip, port) = id.host_port();
     let address = format!("{ip}:{port}");
     let subscriber = |of: &Attributes| match call.version {
@@ -151,6 +160,7 @@ fn subscribed(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     Ok(NacosAnswer::json(&services.collect::<Vec<_>>()))
 }
 
+/// Answers with the clients that have registered instances of a service, optionally filtered by IP and port.
 fn publishers(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let service = call.service()?;
     let (ip, port) = call.any_address()?;
@@ -163,13 +173,14 @@ fn publishers(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
             && ephemeral.is_none_or(|ephemeral| it.is_ephemeral() == ephemeral)
     });
     let shown = all.iter().map(|it| {
-        let mut shown = place(call, &it.instance);
+        let mut shown = address_json(call, &it.instance);
         shown["clientId"] = it.client.as_str().into();
         shown
     });
     Ok(NacosAnswer::json(&shown.collect::<Vec<_>>()))
 }
 
+/// Answers with this node's clients that subscribe to a service, optionally filtered by IP and port.
 fn subscribers(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let service = call.service()?;
     let (wanted_ip, wanted_port) = call.any_address()?;
@@ -181,7 +192,8 @@ fn subscribers(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
         if wanted_ip.is_some_and(|wanted| wanted != ip) || wanted_port.is_some_and(|wanted| wanted != port) {
             return None;
         }
-        let (id, attributes) = (client.as_str(), subscription.attributes());
+        let id = client.as_str();
+        let attributes = subscription.attributes();
         Some(if call.version == V3 {
             let address = format!("{ip}:{port}");
             json!({"clientId": id, "appName": attributes.app, "agent": attributes.agent, "address": address})
@@ -192,6 +204,7 @@ fn subscribers(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     Ok(NacosAnswer::json(&shown.collect::<Vec<_>>()))
 }
 
+/// Answers with the node that is responsible for the HTTP client at `ip` and `port`.
 fn responsible(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     call.required_single("ip", "String")?;
     call.required_single("port", "String")?;

@@ -52,10 +52,12 @@ pub(super) const GROUPS: [&str; 4] = [
 /// Raft commands of Nacos that are not supported.
 const DISABLED: [&str; 3] = ["resetRaftCluster", "removePeers", "changePeers"];
 
+/// Runs a Raft command of Nacos: `doSnapshot`, `transferLeader` or `removePeer`. Other commands are refused.
 fn raft(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let body = json_body::read(call)?;
     let text = |name| json_body::text(call, body.as_ref(), name);
-    let (group, command) = (text("groupId").filter(|group| !group.is_empty()), text("command"));
+    let group = text("groupId").filter(|group| !group.is_empty());
+    let command = text("command");
     if body.is_none() && command.is_none() {
         return Err(json_body::missing());
     }
@@ -101,7 +103,8 @@ fn raft(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
         }
         unknown => return refused(format!("Not support command : {unknown}")),
     };
-    let (consensus, version) = (call.api.group.clone(), call.version);
+    let consensus = call.api.group.clone();
+    let version = call.version;
     Ok(NextStep::wait(async move {
         match change {
             None => consensus.snapshot().await?,
@@ -111,6 +114,7 @@ fn raft(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     }))
 }
 
+/// Answers the request for Nacos' id generators with an empty list, for compatibility.
 fn ids(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     Ok(match call.version {
         V1 => NacosAnswer::rest(&json!({})),
@@ -119,6 +123,7 @@ fn ids(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     })
 }
 
+/// Sets the level of a logger on this node, from a JSON body or from parameters.
 fn log(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let body = json_body::read(call)?;
     let text = |name| json_body::text(call, body.as_ref(), name).filter(|text| !text.is_empty());

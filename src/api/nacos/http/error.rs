@@ -63,7 +63,7 @@ impl NacosError {
         Self::Refused(StatusCode::BAD_REQUEST, 20_002, "parameter validate error", text.to_string())
     }
 
-    /// Parses a number.
+    /// Parses a number. The error has the text of Java's `NumberFormatException`, as in Nacos.
     pub(super) fn parsed<T: std::str::FromStr>(given: &str) -> Result<T, Self> {
         given.parse().map_err(|_| Self::validation(format!("For input string: \"{given}\"")))
     }
@@ -256,6 +256,7 @@ impl From<NodeError> for NacosError {
             | RegistryError::TakesNoBatch(_)
             | RegistryError::IsEphemeral(_)
             | RegistryError::NoRoom(_)
+            | RegistryError::InstanceQuota(..)
             | RegistryError::NeedsUpgrade(..)
             | RegistryError::LabelsTooLong(..)
             | RegistryError::TooManyLabels(_) => Self::bad_request(rejection.to_string()),
@@ -268,7 +269,10 @@ impl From<NodeError> for NacosError {
             ),
             RegistryError::Config(ConfigError::Invalid(why)) => Self::validation(why),
             RegistryError::Config(ConfigError::TooLong(..)) => bad(5_034, "content is over limit"),
-            RegistryError::Config(ConfigError::Full(_)) => bad(5_031, "cluster quota is over limit"),
+
+            RegistryError::Config(ConfigError::Full(_) | ConfigError::Quota(..)) => {
+                bad(5_031, "cluster quota is over limit")
+            }
             // Nacos has no code for these. In the v1 API the text is the same.
             RegistryError::Access(_) => Self::bad_request(format!("caused: {refused};")),
         }
@@ -279,15 +283,18 @@ fn illegal_namespace(why: &str) -> Response {
     enveloped(StatusCode::BAD_REQUEST, 22_000, "illegal namespace", Some(why))
 }
 
+/// The response of the v2 and v3 APIs for a missing parameter.
 fn missing(what: &str) -> Response {
     let data = format!("Required {what}");
     enveloped(StatusCode::BAD_REQUEST, 10_000, "parameter missing", Some(&data))
 }
 
+/// An error response in plain text, as the v1 API sends it.
 fn text(status: StatusCode, body: String) -> Response {
     (status, [(axum::http::header::CONTENT_TYPE, "text/plain;charset=UTF-8")], body).into_response()
 }
 
+/// An error response in the JSON wrapper of the v2 and v3 APIs.
 fn enveloped(status: StatusCode, code: u32, message: &str, data: Option<&str>) -> Response {
     (status, json_response(&json!({"code": code, "message": message, "data": data}))).into_response()
 }

@@ -24,8 +24,9 @@ const GUARDED: [(&str, ApiVersion); 5] = [
     (prometheus::ROOT, ApiVersion::V1),
 ];
 
-/// The refusal of a request, or `None` if its handler may answer it. This is a function and not a layer of the router, because
-/// a layer would cost each request more than the function does.
+/// The response that refuses a Nacos request because the node is loading or, in the v1 naming API, because of a switch
+/// or the method HEAD. Counts the refusal in the metrics. `None` if the request may pass. This is no layer of the
+/// router, because a layer would cost each request more.
 pub(crate) fn refusal(api: &Api, request: &Request) -> Option<Response> {
     let phase = api.cluster().phase;
     let (version, refusal) = if http::is_v1(api, request.uri()) {
@@ -40,12 +41,13 @@ pub(crate) fn refusal(api: &Api, request: &Request) -> Option<Response> {
     Some(refusal)
 }
 
-/// The status that the server reports.
+/// The server status for Nacos clients: `Starting` while the node is loading, and otherwise what the switches say.
 pub(super) fn status(switches: &Switches, phase: Phase) -> ServerStatus {
     if phase == Phase::Loading { ServerStatus::Starting } else { switches.server_status() }
 }
 
-/// Refuses requests to lists of the v2 and v3 APIs while the node is loading. No switch affects these APIs.
+/// While the node is loading, the 503 response and its API version for a path of the v2 or v3 naming API or of
+/// Prometheus discovery. `None` in other phases, for other paths, and for the metrics of operators.
 fn refused_while(phase: Phase, path: &str) -> Option<(ApiVersion, Response)> {
     if phase != Phase::Loading {
         return None;
@@ -54,11 +56,14 @@ fn refused_while(phase: Phase, path: &str) -> Option<(ApiVersion, Response)> {
     (!is_status_path(path)).then(|| (version, NacosError::starting().render(version)))
 }
 
-/// Whether the path returns the status and the number of instances. These paths are always served.
+/// Whether the path ends with `/operator/metrics` or `/ops/metrics`. These report the server status, so they are served
+/// while the node is loading.
 fn is_status_path(path: &str) -> bool {
     ["/operator/metrics", "/ops/metrics"].iter().any(|end| path.trim_end_matches('/').ends_with(end))
 }
 
+/// The refusal of a v1 naming request: a switch limits its URL, the server status excludes it, or its method is HEAD.
+/// `None` if the request may pass. The server status does not exclude other Nacos servers.
 fn refused_by(switches: &Switches, phase: Phase, request: &Request) -> Option<Response> {
     if let Some(status) = limited(switches, request.uri()) {
         return Some(status.into_response());
@@ -76,7 +81,8 @@ fn refused_by(switches: &Switches, phase: Phase, request: &Request) -> Option<Re
     (request.method() == Method::HEAD).then(|| http::no_such_api(request.method(), request.uri()))
 }
 
-/// The status that an operator has set for requests whose path and query start with a certain text.
+/// The HTTP status with which to refuse this request, if an operator has blocked a prefix of its path and query with a
+/// switch. `None` if it is not blocked.
 fn limited(switches: &Switches, uri: &Uri) -> Option<StatusCode> {
     let asked = uri.path_and_query().map_or("", |asked| asked.as_str());
     let (_, status) = switches.limited_urls().find(|(beginning, _)| asked.starts_with(beginning))?;

@@ -99,7 +99,8 @@ const LIST_ALL: Operation = Operation::new(OperationId::ListAllInstances, list_a
     .params(&[SERVICE, NAMESPACE, GROUP, ONE_CLUSTER, HEALTHY_ONLY, STRONG])
     .faults(&[404, 503]);
 
-/// Registers an instance. For an ephemeral one this also counts as a heartbeat.
+/// Registers an instance: a persistent one through Raft, and an ephemeral one at its responsible node, where this also
+/// counts as a heartbeat.
 pub(super) fn register(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let service = call.service()?;
     let (client, instance) = call.instance()?;
@@ -109,6 +110,8 @@ pub(super) fn register(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     Ok(NextStep::propose(Proposal::Instance(PersistentOperation::Register { service, instance })))
 }
 
+/// Deregisters the instance at `ip` and `port`: an ephemeral one at its responsible node, a persistent one through
+/// Raft.
 fn deregister(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let service = call.service()?;
     let (ip, port) = call.address()?;
@@ -122,6 +125,7 @@ fn deregister(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     Ok(deregister_persistent(service, ip, port))
 }
 
+/// Answers with the one instance at `ip`, `port` and `clusterName`.
 fn detail(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let service = call.service()?;
     let (ip, port) = call.address()?;
@@ -133,7 +137,8 @@ fn detail(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     })
 }
 
-/// Only persistent instances can be removed, as in Nacos 3.2.2. The client of an ephemeral one would register it again.
+/// Deregisters a persistent instance. As in Nacos 3.2.2, an ephemeral one is refused: its client would register it
+/// again.
 fn console_deregister(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let service = call.service()?;
     let (ip, port) = call.address()?;
@@ -148,14 +153,16 @@ fn deregister_persistent(service: ServiceKey, ip: &str, port: u16) -> NextStep {
     NextStep::propose(Proposal::Instance(PersistentOperation::Deregister { service, ip: ip.into(), port }))
 }
 
-/// Lists all instances, including disabled ones. Protection does not change their health.
+/// Answers with the instances of one service for operators, optionally filtered by cluster and health. Disabled ones
+/// are included, and the protection threshold does not hide their real health.
 fn list_all(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let (service, instances) = listed(call)?;
     let hosts: Vec<_> = instances.iter().map(|it| it.host(&service)).collect();
     Ok(NacosAnswer::json(&hosts))
 }
 
-/// The service of the request and its instances, sorted by cluster. If the request names a cluster, only its instances.
+/// The service of the request and its instances, including disabled ones, filtered by `clusterName` and `healthyOnly`,
+/// and sorted by cluster. Fails with status 404 if the service does not exist, or the named cluster has no instance.
 pub(super) fn listed(call: &NacosCall<'_>) -> Result<(ServiceKey, Vec<PublishedInstance>), NacosError> {
     let service = call.service()?;
     let cluster = call.given_cluster()?;
@@ -171,6 +178,7 @@ pub(super) fn listed(call: &NacosCall<'_>) -> Result<(ServiceKey, Vec<PublishedI
     Ok((service, chosen))
 }
 
+/// The JSON form of a single instance in the v1 and v2 APIs.
 fn to_json(version: ApiVersion, service: &ServiceKey, instance: &Instance) -> Value {
     let name = if version == V1 { "service" } else { "serviceName" };
     let metadata: serde_json::Map<String, Value> =
@@ -187,7 +195,8 @@ fn to_json(version: ApiVersion, service: &ServiceKey, instance: &Instance) -> Va
     })
 }
 
-/// Lists the instances that clients can use.
+/// Answers with the instances that clients can use. An old client that names a UDP port is also subscribed to pushes.
+/// Records the read, so that a drain waits until the caller's cached list has expired.
 fn list(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let service = call.authorize(call.service()?)?;
     let clusters = match call.version {
@@ -205,7 +214,9 @@ fn list(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let list = match call.udp_address()? {
         Some(from) => {
             call.principal.subscribed_over_udp(from, &service, now.tick);
-            let (attributes, service, clusters) = (call.attributes(), ServiceKey::clone(&service), clusters.into());
+            let attributes = call.attributes();
+            let service = ServiceKey::clone(&service);
+            let clusters = clusters.into();
             call.api.poll(call.authorize(Poll { from, attributes, service, clusters, healthy_only })?)?
         }
         None => {
@@ -245,7 +256,8 @@ impl PublishedInstance {
 }
 
 impl NacosCall<'_> {
-    /// Finds one instance of a service.
+    /// Checks the sender's permission for a service, and finds its instance with this IP, port and cluster. Fails with
+    /// status 404 if there is none.
     pub(super) fn find(
         &self,
         service: &ServiceKey,
@@ -265,7 +277,8 @@ impl NacosCall<'_> {
         }
     }
 
-    /// All instances of a service. `None` if the service does not exist.
+    /// Checks the sender's permission for a service, and returns its instances, including disabled ones, each with its
+    /// client. `None` if the service does not exist.
     pub(super) fn publishers(&self, service: &ServiceKey) -> Result<Option<Vec<PublishedInstance>>, NacosError> {
         let found = self.api.service(&self.authorize(service)?)?.filter(|(_, view)| view.listed);
         Ok(found.map(|(_, view)| PublishedInstance::all(&view)))

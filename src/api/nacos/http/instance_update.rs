@@ -77,7 +77,8 @@ const MERGE: Operation = Operation::new(OperationId::AddInstancesMetadata, |call
 const REMOVE: Operation =
     Operation { id: OperationId::RemoveInstancesMetadata, run: |call| batch(call, AmendedMetadata::Remove), ..MERGE };
 
-/// Replaces all that is set on an instance. `ephemeral` is the default kind, which only appears in the error text.
+/// Replaces the operator's overrides of an instance: weight, `enabled` and metadata. Overrides that the request does
+/// not give are removed. `ephemeral` is the default kind, which only appears in the error text.
 fn replace(call: &NacosCall<'_>, ephemeral: bool) -> Result<NextStep, NacosError> {
     let service = call.service()?;
     let instance = call.settings()?;
@@ -99,6 +100,7 @@ fn replace(call: &NacosCall<'_>, ephemeral: bool) -> Result<NextStep, NacosError
     Ok(propose(MetadataOperation::Override { service, amendments: vec![(address(&instance), amendment)] }))
 }
 
+/// Overrides those of weight, `enabled` and metadata of an existing instance that the request gives. The rest stays.
 fn amend(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let service = call.grouped_service()?;
     if call.version == V2 {
@@ -132,7 +134,9 @@ fn amend(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     })
 }
 
-/// Changes the metadata of many instances. Instances that do not exist are skipped, also if the whole service does not exist.
+/// Overrides the metadata of the instances in the parameter `instances`, or of all instances of the service, and
+/// answers with their addresses. The function `metadata` decides whether the given entries are merged or removed.
+/// Unknown instances are skipped, and an unknown service is no error.
 fn batch(call: &NacosCall<'_>, metadata: fn(Metadata) -> AmendedMetadata) -> Result<NextStep, NacosError> {
     let service = call.service()?;
     call.required("metadata", "String")?;

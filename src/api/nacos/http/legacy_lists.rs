@@ -29,6 +29,7 @@ const NAMES: Operation = Operation::new(OperationId::ListAllServiceNames, names)
     Param::text("expr", "orders", "Only services whose name contains this; `*` matches anything."),
 ]);
 
+/// Answers with the health of each instance of a service, as `ip:port_true` or `ip:port_false`.
 fn statuses(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let key = call.required_single("key", "String")?;
     let (namespace, grouped) = key.split_once("##").unwrap_or(("", key));
@@ -39,12 +40,15 @@ fn statuses(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     Ok(NacosAnswer::bare(&json!({"ips": ips})).into())
 }
 
+/// Answers with the `group@@name` of all services that match `expr`, by namespace.
 fn names(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let given = call.params.text("namespaceId").trim();
     let namespace = if given.is_empty() { None } else { Some(ServiceKey::new(given, "", "")?.namespace) };
     let pattern = call.params.text("expr").trim();
     let mut names = BTreeMap::new();
-    names.extend(namespace.clone().map(|namespace| (namespace, Vec::new())));
+    if let Some(namespace) = &namespace {
+        names.insert(namespace.clone(), Vec::new());
+    }
     let search = NamePatterns {
         within: call.authorize(AllServices(namespace))?,
         wanted: |view| view.listed,

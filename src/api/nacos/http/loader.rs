@@ -46,6 +46,7 @@ const BALANCE: Operation = Operation::new(OperationId::BalanceConnections, balan
     )])
     .faults(&[503]);
 
+/// Answers with the gRPC connections of this node and their SDK versions.
 fn current(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let shown = |(id, version): (ClientId, String)| {
         let id = id.to_string();
@@ -55,22 +56,26 @@ fn current(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     Ok(bare_in_v2(call.version, &all).into())
 }
 
-/// The v2 API does not wrap these responses.
+/// Answers with `data`: as it is in the v2 API, and in the usual wrapper in v3.
 fn bare_in_v2(version: ApiVersion, data: &Value) -> NacosAnswer {
     if version == V2 { NacosAnswer::bare(data) } else { NacosAnswer::of(data) }
 }
 
+/// The response to a successful request to move clients.
 fn done(version: ApiVersion) -> NacosAnswer {
     if version == V2 { NacosAnswer::Text("success".into()) } else { NacosAnswer::of(&Value::Null) }
 }
 
+/// Answers with the number of connections and the load of each node.
 fn cluster(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
-    let (ops, version) = (call.api.ops.clone(), call.version);
+    let ops = call.api.ops.clone();
+    let version = call.version;
     let members = 1 + ops.cluster().peers.len();
     Ok(NextStep::wait(async move { Ok(bare_in_v2(version, &summary(&ops.connection_counts().await, members))) }))
 }
 
-/// The totals of the nodes that responded. `members` is the number of all nodes.
+/// The JSON with the connections and the load of each node that responded, and their totals. `members` is the number of
+/// all nodes. Panics if `nodes` is empty.
 fn summary(nodes: &[(CompactString, ConnectionsAnswer)], members: usize) -> Value {
     let node = |(address, node): &(CompactString, ConnectionsAnswer)| {
         json!({
@@ -97,6 +102,7 @@ fn summary(nodes: &[(CompactString, ConnectionsAnswer)], members: usize) -> Valu
     })
 }
 
+/// Asks all clients of this node beyond the number `count` to reconnect elsewhere.
 fn reload(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let given = call.single("count", "Integer")?;
     let count = NacosError::parsed(given.trim())?;
@@ -104,17 +110,20 @@ fn reload(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     Ok(done(call.version).into())
 }
 
+/// Asks the client with `connectionId` to reconnect elsewhere.
 fn reload_one(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let id = call.single("connectionId", "String")?;
     call.api.connections.reset(&ClientId::from(id), target(call)?);
     Ok(done(call.version).into())
 }
 
+/// Moves clients away from all nodes that are more than `loaderFactor` above the average number of connections.
 fn balance(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     // The maintainer SDK uses the second name.
     let factor = ["loaderFactor", "loaderFactorStr"].into_iter().find_map(|name| call.given(name));
     let factor = factor.map(NacosError::parsed::<f64>).transpose()?.unwrap_or(0.1);
-    let (ops, version) = (call.api.ops.clone(), call.version);
+    let ops = call.api.ops.clone();
+    let version = call.version;
     Ok(NextStep::wait(async move {
         ops.balance_connections(factor).await.map_err(|error| NacosError::unavailable(error.to_string()))?;
         Ok(done(version))

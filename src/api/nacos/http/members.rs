@@ -94,8 +94,9 @@ fn members(cluster: &Cluster, others: &[MemberDetail], now: Millis) -> Vec<Nacos
     all
 }
 
-fn state(regard: MemberState, phase: Phase) -> &'static str {
-    match (regard, phase) {
+/// Maps a member's status and phase to the name of a node state in Nacos.
+fn state(peer_status: MemberState, phase: Phase) -> &'static str {
+    match (peer_status, phase) {
         (MemberState::Down, _) => "DOWN",
         (MemberState::Suspect, _) => "SUSPICIOUS",
         (MemberState::Up, Phase::Loading) => "STARTING",
@@ -110,10 +111,12 @@ pub(super) fn host_and_port(address: &str) -> (&str, &str) {
 }
 
 impl NacosMember {
+    /// Describes the local node, which always counts as reachable.
     fn this(cluster: &Cluster, now: Millis) -> Self {
         Self { address: cluster.address.clone(), state: state(MemberState::Up, cluster.phase), refreshed: now }
     }
 
+    /// Describes a peer, as the local failure detector sees it.
     fn other(detail: &MemberDetail, now: Millis) -> Self {
         let refreshed = detail.heard.map_or(0, |heard| now.saturating_sub(heard));
         Self { address: detail.peer.address.clone(), state: state(detail.peer.state, detail.peer.phase), refreshed }
@@ -147,8 +150,8 @@ impl NacosMember {
     }
 }
 
-/// Leader, members and term of the Raft group. It is repeated under the name of each Raft group of Nacos, because operators and
-/// tools look for these names. Empty if this node is not a member of the group.
+/// Leader, members and term of the Raft group. It is repeated under the name of each Raft group of Nacos, because
+/// operators and tools look for these names. Empty if this node is not a member of the group.
 fn raft_groups(status: &Status) -> Value {
     let Some(member) = &status.member else { return json!({}) };
     let group = json!({
@@ -164,25 +167,30 @@ pub(super) fn rest_fault(code: u16, message: &str) -> NextStep {
     NacosAnswer::bare(&json!({"code": code, "message": message, "data": null})).into()
 }
 
+/// Answers with the details of this node.
 fn this(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let raft = raft_groups(&call.api.group.status());
     Ok(NacosAnswer::wrapped(call.version, &call.this_member().shown(call.version, &raft)))
 }
 
+/// Answers with the state of this node, such as `UP`.
 fn health(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     Ok(NacosAnswer::wrapped(call.version, &call.this_member().state.into()))
 }
 
+/// Answers with the main addresses of all nodes.
 fn addresses(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let all: Value = call.members().iter().map(|member| member.address.as_str()).collect();
     Ok(NacosAnswer::wrapped(call.version, &all))
 }
 
+/// Answers with the nodes whose address contains the parameter `keyword`.
 fn search(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let keyword = call.params.text("keyword").trim();
     chosen(call, |member| member.address.contains(keyword))
 }
 
+/// Answers with the nodes, filtered by the beginning of their address and by state.
 fn list(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let beginning = call.params.text("address").trim();
     let given = call.params.text("state").trim();
@@ -193,13 +201,16 @@ fn list(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     chosen(call, |member| member.address.starts_with(beginning) && state.is_none_or(|state| state == member.state))
 }
 
+/// Answers with the details of the nodes that `is_chosen` selects.
 fn chosen(call: &NacosCall<'_>, is_chosen: impl Fn(&NacosMember) -> bool) -> Result<NextStep, NacosError> {
-    let (members, raft) = (call.members(), raft_groups(&call.api.group.status()));
+    let members = call.members();
+    let raft = raft_groups(&call.api.group.status());
     let shown = members.iter().filter(|member| is_chosen(member)).map(|member| member.shown(call.version, &raft));
     Ok(NacosAnswer::wrapped(call.version, &shown.collect()))
 }
 
-/// Answers whether all given nodes are members. It changes nothing.
+/// Handles the Nacos request to update the list of nodes. It changes nothing, and only answers whether all given nodes
+/// are members already.
 fn update(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let Some(Value::Array(nodes)) = json_body::value(call, NODES.name)?.filter(|nodes| *nodes != json!([])) else {
         return Err(NacosError::lacking(NODES.name));
@@ -215,11 +226,13 @@ fn update(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     Ok(NacosAnswer::json(&json!(nodes.iter().all(is_member))))
 }
 
+/// Always refuses to remove nodes, with the error text of Nacos.
 fn leave(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let path = if call.version == V1 { "/v1/core/cluster/server/leave" } else { "/v2/core/cluster/nodes" };
     Ok(rest_fault(405, &format!("{path} API not allow to use temporarily.")))
 }
 
+/// Answers a request to switch how members are discovered. It accepts only `file`, and changes nothing.
 fn lookup(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     match (call.present("type")?, call.version) {
         ("file", V1) => Ok(NacosAnswer::rest(&Value::Null)),

@@ -6,17 +6,18 @@ use serde_json::{Map, Value};
 
 use crate::nacos::http::NacosError;
 
-/// Parses metadata of at most `most` bytes.
-pub(super) fn parse(given: &str, most: usize) -> Result<Metadata, NacosError> {
+/// Parses metadata of at most `max_bytes` bytes.
+pub(super) fn parse(given: &str, max_bytes: usize) -> Result<Metadata, NacosError> {
     let pairs = match given {
         "" | "null" => Some(Metadata::default()),
         _ => object(given).or_else(|| pairs(given)),
     };
     let metadata = pairs.ok_or_else(|| NacosError::metadata(given))?;
-    metadata.check_length(most)?;
+    metadata.check_length(max_bytes)?;
     Ok(metadata)
 }
 
+/// Parses a flat JSON object. Numbers and booleans become strings, and nulls are dropped. `None` for anything else.
 fn object(given: &str) -> Option<Metadata> {
     let members: Map<String, Value> = serde_json::from_str(given).ok()?;
     let texts = members.into_iter().filter_map(|(key, value)| match value {
@@ -31,6 +32,7 @@ fn object(given: &str) -> Option<Metadata> {
     Some(texts?.into_iter().map(|(key, value)| (CompactString::from(key), CompactString::from(value))).collect())
 }
 
+/// Parses `k=v,k2=v2`. `None` if a pair has no value or a second `=`.
 fn pairs(given: &str) -> Option<Metadata> {
     let pair = |pair: &str| {
         let (key, value) = pair.split_once('=')?;

@@ -1,8 +1,9 @@
 //! The Nacos naming API over HTTP. It has three versions, v1, v2 and v3, which share one set of operations.
 //!
-//! `operation.rs` describes an operation, and each file with a `ROUTES` table lists paths with their operations. An operation
-//! reads its parameters through `call.rs` and returns a result or an error. `answer.rs` and `error.rs` write these in the form
-//! of each API version. A registration becomes the same input of the node as one over gRPC, for the client `ip:port`.
+//! `operation.rs` describes an operation, and each file with a `ROUTES` table lists paths with their operations. An
+//! operation reads its parameters through `call.rs` and returns a result or an error. `answer.rs` and `error.rs` write
+//! these in the form of each API version. A registration becomes the same input of the node as one over gRPC, for the
+//! client `ip:port`.
 
 mod accounts;
 mod answer;
@@ -110,8 +111,8 @@ impl ApiVersion {
     }
 }
 
-/// The path prefixes of a route. Nacos serves its console on another port without a context path, so console paths are also
-/// served at the root.
+/// The path prefixes of a route. Nacos serves its console on another port without a context path, so console paths are
+/// also served at the root.
 pub(crate) fn prefixes<'a>(route: &Route, context: &'a ContextPath) -> Vec<&'a str> {
     let console = ["/v1/console/", "/v2/console/", "/v3/console/", "/v1/auth/", "/v3/auth/"];
     if console.iter().any(|start| route.path.starts_with(start)) {
@@ -121,7 +122,7 @@ pub(crate) fn prefixes<'a>(route: &Route, context: &'a ContextPath) -> Vec<&'a s
     }
 }
 
-/// Whether the settings allow a route.
+/// Whether a route is served. Only those of Prometheus service discovery can be switched off.
 pub(crate) fn is_enabled(route: &Route, settings: &HttpSettings) -> bool {
     settings.prometheus_discovery || !route.path.starts_with(prometheus::ROOT)
 }
@@ -135,7 +136,8 @@ pub(crate) async fn respond(context: &Context, route: &Route, version: ApiVersio
     }
 }
 
-/// The JSON that a read operation returns to the node itself, in the newest version of the API that has it.
+/// Runs a read operation with the rights of the node, in the newest API version that has it, and returns its JSON. The
+/// audit trail records states with it. `None` if the operation fails or does not answer with JSON at once.
 pub(crate) fn read_as_node(api: &Arc<Api>, id: OperationId, params: Params) -> Option<Bytes> {
     let in_version = |wanted| {
         routes().find_map(|route| match route.handler {
@@ -147,24 +149,24 @@ pub(crate) fn read_as_node(api: &Arc<Api>, id: OperationId, params: Params) -> O
     };
     let (route, version, operation) =
         [ApiVersion::V3, ApiVersion::V2, ApiVersion::V1].into_iter().find_map(in_version)?;
-    let head = (Request::new(()).into_parts().0, CallerHeaders::default());
-    let context = Context::new(api.clone(), id, head, params, api.authorizer.node());
+    let head = Request::new(()).into_parts().0;
+    let context = Context::new(api.clone(), id, head, CallerHeaders::default(), params, api.authorizer.node());
     match (operation.run)(&NacosCall::new(&context, route, version)) {
         Ok(NextStep::Answer(NacosAnswer::Data(body) | NacosAnswer::Bare(body))) => Some(body),
         _ => None,
     }
 }
 
+/// Runs an operation's handler, and then the steps that it returns: authorizes and performs a write or a proposal, or
+/// awaits slow work. A strong read first catches up with the Raft leader.
 async fn perform(call: NacosCall<'_>, operation: &Operation) -> Result<NacosAnswer, NacosError> {
     let NacosCall { api, context, params, principal, .. } = call;
     if operation.params.iter().any(|param| param.name == CONSISTENCY) {
         api.catch_up(params.text(CONSISTENCY).parse().map_err(NacosError::validation)?).await?;
     }
-    // A page can have thousands of entries. If many callers ask for such pages at once, other requests get their turn in between.
-    let turn = match operation.is_paged() {
-        true => Some(Box::pin(api.pages.turn(principal.party())).await),
-        false => None,
-    };
+    // A page can have thousands of entries. If many callers ask for such pages at once, other requests get their turn
+    // in between.
+    let turn = if operation.is_paged() { Some(Box::pin(api.pages.turn(principal.party())).await) } else { None };
     let mut step = (operation.run)(&call)?;
     drop(turn);
     loop {
@@ -183,7 +185,7 @@ async fn perform(call: NacosCall<'_>, operation: &Operation) -> Result<NacosAnsw
     }
 }
 
-/// The response for an unknown path.
+/// The response for an unknown path: status 501 in the v1 naming API, and 404 elsewhere.
 pub(crate) fn unknown(api: &Api, method: &Method, uri: &Uri) -> Response {
     if is_v1(api, uri) {
         no_such_api(method, uri)
@@ -196,7 +198,8 @@ pub(crate) fn unknown(api: &Api, method: &Method, uri: &Uri) -> Response {
 const KNOWN: [Method; 7] =
     [Method::GET, Method::POST, Method::PUT, Method::PATCH, Method::DELETE, Method::HEAD, Method::OPTIONS];
 
-/// The response for a known path with a wrong method.
+/// The response for a known path with a wrong method. The v1 naming API answers the usual methods with status 501.
+/// Otherwise the status is 405, or 200 for `OPTIONS`.
 pub(crate) fn unknown_method(api: &Api, method: &Method, uri: &Uri) -> Response {
     if is_v1(api, uri) && KNOWN.contains(method) {
         return no_such_api(method, uri);
@@ -212,10 +215,12 @@ fn is_v1(api: &Api, uri: &Uri) -> bool {
     api.settings.context.strip(uri.path()).is_some_and(|path| path.starts_with("/v1/ns"))
 }
 
+/// The response of the v1 naming API, with status 501, to an unknown path or method.
 fn no_such_api(method: &Method, uri: &Uri) -> Response {
     error_object(StatusCode::NOT_IMPLEMENTED, uri, &format!("no such api:{method}:{}", uri.path()))
 }
 
+/// An error response in the default JSON form of Spring Boot, which Nacos sends outside of its handlers.
 pub(crate) fn error_object(status: StatusCode, uri: &Uri, message: &str) -> Response {
     let error = status.canonical_reason().unwrap_or_default();
     let body = json!({"status": status.as_u16(), "error": error, "message": message, "path": uri.path()});

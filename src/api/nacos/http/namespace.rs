@@ -92,6 +92,7 @@ const UPDATE_V1: Operation =
 
 const DELETE: Operation = Operation::new(OperationId::DeleteNamespace, delete).params(&[ID]);
 
+/// Answers with the default namespace and all that operators have created.
 fn list(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let all = call.context.reader()?.namespaces()?;
     let default = shown_default(call, if call.version == V3 { DEFAULT_NAMESPACE } else { "" });
@@ -99,6 +100,7 @@ fn list(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     Ok(NacosAnswer::wrapped(call.version, &all))
 }
 
+/// The v1 API has three reads at one path. By its parameters, answers with one namespace, whether one exists, or all.
 fn list_or_one(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     if call.params.text("show") == "all" {
         return detail(call);
@@ -109,6 +111,7 @@ fn list_or_one(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     list(call)
 }
 
+/// Answers with the namespace in `namespaceId`.
 fn detail(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let id = call.checked(ID.name, call.single(ID.name, "String")?)?;
     if is_default(id) {
@@ -118,6 +121,7 @@ fn detail(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     Ok(NacosAnswer::json(&to_json(call, &namespace)))
 }
 
+/// Creates a namespace with this id, or with a random UUID if the id is blank.
 fn create(call: &NacosCall<'_>, id: &str) -> Result<NextStep, NacosError> {
     let name = legal_name(call.checked(NAME.name, call.present(NAME.name)?)?)?;
     let id = match id.trim() {
@@ -128,6 +132,8 @@ fn create(call: &NacosCall<'_>, id: &str) -> Result<NextStep, NacosError> {
     Ok(propose(NamespaceOperation::Create(namespace)))
 }
 
+/// Sets the display name and the description of a namespace. `id` and `name` are the parameters that this API version
+/// uses.
 fn update(call: &NacosCall<'_>, id: &Param, name: &Param) -> Result<NextStep, NacosError> {
     let id = call.checked(id.name, call.present(id.name)?)?;
     let name = legal_name(call.checked(name.name, call.present(name.name)?)?)?;
@@ -135,21 +141,25 @@ fn update(call: &NacosCall<'_>, id: &Param, name: &Param) -> Result<NextStep, Na
     Ok(propose(NamespaceOperation::Update(namespace)))
 }
 
+/// Deletes the namespace in `namespaceId`. Its services and configs stay.
 fn delete(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let id = call.checked(ID.name, call.single(ID.name, "String")?)?;
     Ok(propose(NamespaceOperation::Delete(id.into())))
 }
 
+/// Builds the [`NextStep`] that proposes a change of a namespace to Raft, and then answers `true`.
 fn propose(operation: NamespaceOperation) -> NextStep {
     NextStep::propose_for(Proposal::Namespace(operation), NacosAnswer::of(&json!(true)))
 }
 
 impl NacosCall<'_> {
+    /// Looks up a namespace that an operator has created.
     fn namespace(&self, id: &str) -> Result<Option<Namespace>, NacosError> {
         Ok(self.context.reader()?.namespaces()?.get(id).cloned())
     }
 
-    /// Checks the id or name of a namespace with the rules of Nacos' parameter filter, on routes where Nacos uses that filter.
+    /// Checks the id or name of a namespace with the rules of Nacos' parameter filter, on routes where Nacos uses that
+    /// filter.
     fn checked<'b>(&self, name: &str, given: &'b str) -> Result<&'b str, NacosError> {
         let rule = match name {
             "namespaceId" | "customNamespaceId" => Some(model::ParamName::Namespace),
@@ -162,6 +172,7 @@ impl NacosCall<'_> {
         Ok(given)
     }
 
+    /// Whether the namespace whose id is in the parameter `name` is the default one or was created.
     fn exists(&self, name: &'static str) -> Result<bool, NacosError> {
         let id = self.checked(name, self.single(name, "String")?)?;
         Ok(id == DEFAULT_NAMESPACE || self.namespace(id)?.is_some())
@@ -172,15 +183,17 @@ fn is_default(id: &str) -> bool {
     id.is_empty() || id == DEFAULT_NAMESPACE
 }
 
-/// Checks the id of a new namespace. On most routes [`NacosCall::checked`] has refused invalid ids before, with another text.
+/// Checks the id of a new namespace. On most routes [`NacosCall::checked`] has refused invalid ids before, with another
+/// text.
 fn legal_id(id: &str) -> Result<&str, NacosError> {
-    if id.len() > limits::NAMESPACE_V3 {
+    if id.chars().count() > limits::NAMESPACE_V3 {
         return Err(NacosError::IllegalNamespace(format!("too long namespaceId, over {}", limits::NAMESPACE_V3)));
     }
-    let legal = id.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_' || byte == b'-');
+    let legal = model::is_namespace(id);
     if legal { Ok(id) } else { Err(NacosError::IllegalNamespace(format!("namespaceId [{id}] mismatch the pattern"))) }
 }
 
+/// Checks that the display name of a namespace is not blank and follows the rules of Nacos.
 fn legal_name(name: &str) -> Result<&str, NacosError> {
     if name.trim().is_empty() || check_param(model::ParamName::NamespaceName, name).is_err() {
         return Err(NacosError::IllegalNamespace(format!("namespaceName [{name}] contains illegal char")));
@@ -188,6 +201,7 @@ fn legal_name(name: &str) -> Result<&str, NacosError> {
     Ok(name)
 }
 
+/// The parameter `namespaceDesc`, if it is given. Fails if it is too long.
 fn description(call: &NacosCall<'_>) -> Result<Option<compact_str::CompactString>, NacosError> {
     let given = call.params.get(DESCRIPTION.name);
     match given.filter(|given| given.chars().count() > limits::NAMESPACE_DESCRIPTION) {
@@ -199,17 +213,20 @@ fn description(call: &NacosCall<'_>) -> Result<Option<compact_str::CompactString
     }
 }
 
+/// The default namespace as JSON, under the id that the API version uses for it.
 fn shown_default(call: &NacosCall<'_>, id: &str) -> Value {
     entry(call, id, DEFAULT_NAMESPACE, Some("Default Namespace"), 0)
 }
 
+/// A namespace that an operator has created, as JSON.
 fn to_json(call: &NacosCall<'_>, namespace: &Namespace) -> Value {
     // Both numbers mean that an operator created the namespace.
     let kind = if call.version == V3 { 1 } else { 2 };
     entry(call, &namespace.id, &namespace.name, namespace.description.as_deref(), kind)
 }
 
-/// A namespace as JSON. Its quota is a constant.
+/// A namespace as JSON, with its number of configs and a constant quota. `kind` is the `type` of Nacos, 0 for the
+/// default namespace.
 fn entry(call: &NacosCall<'_>, id: &str, name: &str, description: Option<&str>, kind: u8) -> Value {
     json!({
         "namespace": id,

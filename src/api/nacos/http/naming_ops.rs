@@ -37,6 +37,7 @@ const LOG: Operation = Operation::new(OperationId::SetLogLevel, log).params(&[
     Param::text("logLevel", "INFO", "`ERROR`, `WARN`, `INFO`, `DEBUG`, `TRACE` or `OFF`.").required(),
 ]);
 
+/// Answers with the server status. With `onlyStatus=false` it adds the numbers of services, instances and clients.
 fn metrics(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let only_status = call.given("onlyStatus").is_none() || call.read_flag("onlyStatus")?;
     let status = guard::status(&call.api.switches(), call.api.cluster().phase).name();
@@ -70,6 +71,7 @@ fn metrics(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     Ok(NacosAnswer::json(&all))
 }
 
+/// Answers with how many pushes this node has sent and how many were acknowledged, optionally with their delays.
 fn pushes(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let pushes = call.api.connections.runtime().stats().pushes;
     let share = |part: u64| if pushes.sent == 0 { 0.0 } else { part as f64 / pushes.sent as f64 };
@@ -86,8 +88,10 @@ fn pushes(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     Ok(NacosAnswer::json(&all))
 }
 
+/// Sets the level of a logger on this node.
 fn log(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
-    let (logger, level) = (call.single("logName", "String")?, call.single("logLevel", "String")?);
+    let logger = call.single("logName", "String")?;
+    let level = call.single("logLevel", "String")?;
     call.api.set_log_level(logger, level);
     Ok(NacosAnswer::Done.into())
 }

@@ -29,22 +29,25 @@ pub(super) enum NextStep {
 pub(super) type Continuation = Box<dyn FnOnce(Reply) -> Result<NacosAnswer, NacosError> + Send>;
 
 impl NextStep {
-    /// A change of what a client publishes, with the response `ok`.
+    /// Tells the dispatcher to authorize and apply `input`, usually a change of an ephemeral instance, and then to
+    /// answer `ok`.
     pub(super) fn write(input: Input) -> Self {
         Self::Write(Box::new(input), Box::new(|_| Ok(NacosAnswer::Done)))
     }
 
-    /// A result that depends on other nodes.
+    /// Tells the dispatcher to await `answer` and to respond with its result. Handlers are synchronous, so this is how
+    /// they wait for other nodes or for slow work.
     pub(super) fn wait(answer: impl Future<Output = Result<NacosAnswer, NacosError>> + Send + 'static) -> Self {
         Self::Wait(Box::pin(futures_util::TryFutureExt::map_ok(answer, Self::Answer)))
     }
 
-    /// A proposal with the response `ok`.
+    /// Tells the dispatcher to authorize a change, to propose it to Raft, and to answer `ok` once it is applied.
     pub(super) fn propose(proposal: Proposal) -> Self {
         Self::propose_for(proposal, NacosAnswer::Done)
     }
 
-    /// A proposal with another response.
+    /// Tells the dispatcher to authorize a change, to propose it to Raft, and to respond with `answer` once it is
+    /// applied.
     pub(super) fn propose_for(proposal: Proposal, answer: NacosAnswer) -> Self {
         Self::Propose(Box::new(proposal), Box::new(|_| Ok(answer)))
     }
@@ -74,10 +77,12 @@ impl Operation {
         Self { id, params: &[], faults: &[], run }
     }
 
+    /// Declares the parameters of the operation.
     pub(super) const fn params(self, params: &'static [Param]) -> Self {
         Self { params, ..self }
     }
 
+    /// Declares the HTTP error statuses of the operation, for the OpenAPI description.
     pub(super) const fn faults(self, faults: &'static [u16]) -> Self {
         Self { faults, ..self }
     }

@@ -19,7 +19,7 @@ pub(super) struct PageRange {
 }
 
 impl PageRange {
-    /// The positions of its entries in the whole list.
+    /// The indices of this page's entries in the whole list, from 0. They may lie beyond its end.
     pub(super) fn range(self) -> Range<usize> {
         let start = self.number.saturating_sub(1).saturating_mul(self.size);
         start..start.saturating_add(self.size)
@@ -42,46 +42,50 @@ pub(super) struct PagedList<T> {
 }
 
 impl<T> PagedList<T> {
-    /// Creates the page. If the last page is full, `pages_available` is one too high, as in Nacos.
+    /// Wraps the `items` of one page of a list with `count` entries in total. If the last page is full,
+    /// `pages_available` is one too high, as in Nacos. The page size must not be 0.
     pub(super) fn new(page: PageRange, count: usize, items: Vec<T>) -> Self {
         let available = if count == 0 { 0 } else { count / page.size + 1 };
         Self { total_count: count, page_number: page.number, pages_available: available, page_items: items }
     }
 
-    /// The same with the true number of pages, as in the config API.
+    /// Creates a page with the correct `pages_available`, as the config API of Nacos does.
     pub(super) fn exact(page: PageRange, count: usize, items: Vec<T>) -> Self {
         Self { pages_available: count.div_ceil(page.size), ..Self::new(page, count, items) }
     }
 }
 
 impl NacosCall<'_> {
-    /// The requested page in the v3 API.
+    /// Parses `pageNo` and `pageSize`, with the defaults 1 and 100. Fails unless both are positive.
     pub(super) fn page(&self) -> Result<PageRange, NacosError> {
         let number = self.integer("pageNo")?.unwrap_or(1);
         let number = positive("pageNo", number)?;
         Ok(PageRange { number, size: self.size()? })
     }
 
-    /// The requested page in the console API, where the page number may be 0.
+    /// Parses `pageNo` and `pageSize` for the console API, with the defaults 1 and 100. A page number below 1 is no
+    /// error here, and means the first page.
     pub(super) fn console_page(&self) -> Result<PageRange, NacosError> {
         let number = self.integer("pageNo")?.unwrap_or(1);
         Ok(PageRange { number: usize::try_from(number).unwrap_or(0), size: self.size()? })
     }
 
+    /// The parameter `pageSize`, or its default. It must be positive.
     fn size(&self) -> Result<usize, NacosError> {
         positive("pageSize", self.integer("pageSize")?.unwrap_or(DEFAULT_SIZE))
     }
 
-    /// The requested page where both numbers are required. Numbers below `least` become `least`.
-    pub(super) fn required_page(&self, least: usize) -> Result<PageRange, NacosError> {
+    /// Parses `pageNo` and `pageSize`, and fails if one is missing. Values below `min` become `min`.
+    pub(super) fn required_page(&self, min: usize) -> Result<PageRange, NacosError> {
         let required = |name| -> Result<usize, NacosError> {
             self.required_single(name, "int")?;
-            Ok(self.integer(name)?.map_or(least, |given| usize::try_from(given).unwrap_or(0).max(least)))
+            Ok(self.integer(name)?.map_or(min, |given| usize::try_from(given).unwrap_or(0).max(min)))
         };
         Ok(PageRange { number: required("pageNo")?, size: required("pageSize")? })
     }
 }
 
+/// Checks that the value of the parameter `name` is above zero.
 fn positive(name: &str, given: i32) -> Result<usize, NacosError> {
     usize::try_from(given).ok().filter(|number| *number > 0).ok_or_else(|| {
         NacosError::validation(format!("Required parameter '{name}' should be positive integer, current is {given}"))

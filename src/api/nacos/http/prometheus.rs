@@ -40,6 +40,7 @@ struct PrometheusTarget {
 }
 
 impl PrometheusTarget {
+    /// The scrape target for an instance. An IPv6 address gets brackets.
     fn new(instance: &Instance) -> Self {
         let address = if instance.ip.contains(':') && !instance.ip.starts_with('[') {
             format!("[{}]:{}", instance.ip, instance.port)
@@ -50,8 +51,8 @@ impl PrometheusTarget {
     }
 }
 
-/// Cluster and metadata of an instance as labels. Prometheus refuses the whole response if one label name is invalid, so
-/// invalid keys are changed.
+/// Cluster and metadata of an instance as labels. Prometheus refuses the whole response if one label name is invalid,
+/// so invalid keys are changed.
 fn labels(instance: &Instance) -> BTreeMap<String, CompactString> {
     let mut labels = BTreeMap::from([("__meta_clusterName".to_owned(), instance.cluster.clone())]);
     // Valid keys first, so that they keep their names.
@@ -82,8 +83,8 @@ fn hides(name: &str) -> bool {
     name.starts_with("__")
 }
 
-/// Converts a metadata key to a label name. Invalid characters become `_`. If the result is invalid or hidden, or the key has
-/// letters outside ASCII, the key is escaped instead.
+/// Converts a metadata key to a label name. Invalid characters become `_`. If the result is invalid or hidden, or the
+/// key has letters outside ASCII, the key is escaped instead.
 fn label_name(key: &str) -> String {
     let name = key.replace(|c| !is_label_char(c), "_");
     let hidden = hides(&name) && !hides(key);
@@ -103,11 +104,13 @@ fn escaped(key: &str) -> String {
     name
 }
 
+/// The validated namespace in the path of the request.
 fn namespace(call: &NacosCall<'_>) -> Result<CompactString, NacosError> {
     Ok(ServiceKey::new(call.params.text(NAMESPACE.name), "", "")?.namespace)
 }
 
-/// The instances of the chosen services as targets, including unhealthy and disabled ones.
+/// Answers with a Prometheus target for each instance, including unhealthy and disabled ones. `namespace` and the exact
+/// service `name` restrict them, and `None` means all.
 fn targets(call: &NacosCall<'_>, namespace: Option<CompactString>, name: Option<&str>) -> Result<NextStep, NacosError> {
     let mut targets = Vec::new();
     let search = NamePatterns {

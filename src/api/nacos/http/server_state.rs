@@ -12,6 +12,7 @@ pub(super) const ROUTES: &[Route] = &[
     Route::nacos(Get, "/v1/console/server/guide", V1, &GUIDE),
     Route::nacos(Get, "/v1/console/health/liveness", V1, &LIVENESS),
     Route::nacos(Get, "/v1/console/health/readiness", V1, &READINESS),
+    Route::nacos(Get, "/v1/cs/health", V1, &CONFIG_HEALTH),
     Route::nacos(Get, "/v2/console/health/liveness", V2, &LIVENESS),
     Route::nacos(Get, "/v2/console/health/readiness", V2, &READINESS),
     Route::nacos(Get, "/v3/admin/core/state", V3, &STATE),
@@ -46,9 +47,19 @@ const ANNOUNCEMENT: Operation = Operation::new(OperationId::GetAnnouncement, ann
 const GUIDE: Operation =
     Operation::new(OperationId::GetGuide, |call| Ok(NacosAnswer::wrapped(call.version, &Value::Null)));
 
-const LIVENESS: Operation = Operation::new(OperationId::IsLive, |call| Ok(healthy_answer(call)));
+const LIVENESS: Operation = Operation::new(OperationId::IsLive, |call| {
+    if call.api.connections.runtime().is_live() {
+        Ok(healthy_answer(call))
+    } else {
+        Err(NacosError::server_error("the engine hangs; restart the node".to_owned()))
+    }
+})
+.faults(&[500]);
 
 const READINESS: Operation = Operation::new(OperationId::IsReady, readiness).faults(&[500]);
+/// Start scripts wait for this text.
+const CONFIG_HEALTH: Operation =
+    Operation { run: |call| readiness(call).map(|_| NacosAnswer::Text("UP".into()).into()), ..READINESS };
 
 const LANGUAGES: [&str; 2] = ["zh-CN", "en-US"];
 const TEXT: &str = "Roster serves the naming and config APIs of Nacos.";
@@ -63,7 +74,8 @@ impl ApiVersion {
     }
 }
 
-/// All values are strings. Those about configurations are the defaults of Nacos, because consoles read some of them.
+/// The server state that Nacos consoles read: version, mode and whether authentication is on. All values are strings.
+/// Those about configs are the defaults of Nacos.
 fn state(call: &NacosCall<'_>) -> Value {
     let cluster = call.api.cluster();
     let mode = if cluster.peers.is_empty() { "standalone" } else { "cluster" };
@@ -97,6 +109,7 @@ fn state(call: &NacosCall<'_>) -> Value {
     })
 }
 
+/// Answers with the fixed announcement for Nacos consoles, if the requested language is supported.
 fn announcement(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let language = call.params.get("language").unwrap_or(LANGUAGES[0]);
     let text = if LANGUAGES.contains(&language) { json!(TEXT) } else { Value::Null };
@@ -110,6 +123,7 @@ fn announcement(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     })
 }
 
+/// The response to a liveness or readiness probe that passes.
 fn healthy_answer(call: &NacosCall<'_>) -> NextStep {
     match call.version {
         V1 => NacosAnswer::Text("OK".into()).into(),
@@ -117,6 +131,7 @@ fn healthy_answer(call: &NacosCall<'_>) -> NextStep {
     }
 }
 
+/// The readiness probe: succeeds if the node can take clients, and fails with status 500 otherwise.
 fn readiness(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     if call.api.is_ready() {
         return Ok(healthy_answer(call));

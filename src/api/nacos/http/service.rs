@@ -79,6 +79,7 @@ const CONSOLE_DETAIL: Operation = Operation { faults: &[404], run: console_detai
 
 const SELECTOR_TYPES: Operation = Operation::new(OperationId::ListSelectorTypes, selector_types);
 
+/// Answers with a page of the names of the services in one group, and their total number.
 fn names(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let (names, page, size) = match call.version {
         V1 => ("doms", call.number("pageNo", None)?, call.number("pageSize", None)?),
@@ -91,6 +92,7 @@ fn names(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     Ok(NacosAnswer::json(&json!({"count": count, names: page})))
 }
 
+/// Creates a service without instances, with its protection threshold, selector and metadata.
 fn create(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let service = if call.version == V1 { call.single_service()? } else { call.service()? };
     let ephemeral = call.version != V1 && call.flag("ephemeral", false)?;
@@ -99,6 +101,7 @@ fn create(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     Ok(propose(MetadataOperation::Create { service, ephemeral, metadata }))
 }
 
+/// Replaces the protection threshold, the selector and the metadata of a service.
 fn update(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let service = call.service()?;
     if call.version == V1 {
@@ -109,6 +112,7 @@ fn update(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     Ok(propose(MetadataOperation::Update { service, metadata }))
 }
 
+/// Replaces the settings of a service like [`update`], but answers with status 404 if the service does not exist.
 fn console_update(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let service = call.service()?;
     match call.detail(&service)? {
@@ -117,20 +121,24 @@ fn console_update(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     }
 }
 
+/// Deletes a service. That is refused while it has instances.
 fn remove(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let service = call.single_service()?;
     Ok(propose(MetadataOperation::Remove { service }))
 }
 
+/// Answers with the settings of a service and of its clusters. A missing service gets status 400.
 fn detail(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let service = call.single_service()?;
     let Some(detail) = call.detail(&service)? else {
-        let (namespace, name) = (&service.namespace, service.grouped());
+        let namespace = &service.namespace;
+        let name = service.grouped();
         return Err(NacosError::no_service(format!("service not found, namespace: {namespace}, serviceName: {name}")));
     };
     Ok(shown(call, &service, &detail))
 }
 
+/// Answers with the settings of a service and of its clusters. A missing service gets status 404.
 fn console_detail(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let service = call.service()?;
     match call.detail(&service)? {
@@ -139,6 +147,7 @@ fn console_detail(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     }
 }
 
+/// Answers with the types of selectors that a service can have.
 fn selector_types(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     Ok(NacosAnswer::wrapped(call.version, &json!(wire::SELECTOR_TYPES)))
 }
@@ -149,18 +158,19 @@ pub(super) fn propose(operation: MetadataOperation) -> NextStep {
 }
 
 impl NacosCall<'_> {
-    /// The settings of a service that lists show.
+    /// Checks the sender's permission for a service, and returns its settings and those of its clusters. `None` if the
+    /// service does not exist.
     pub(super) fn detail(&self, service: &ServiceKey) -> Result<Option<ServiceDetail>, NacosError> {
         Ok(self.listed(service)?.map(|view| view.detail()))
     }
 
-    /// The health check of a cluster, as the sender may see it.
+    /// The JSON form of the health check of a service's cluster. Only admins see its secrets.
     pub(super) fn checker<'a>(&self, cluster: &'a ClusterMetadata) -> CheckerJson<'a> {
         CheckerJson::new(&cluster.checker, cluster.pace).with_secrets(self.principal.is_admin())
     }
 
-    /// The protection threshold, 0 if it is missing. As in Nacos, it may be out of range. If not `strict`, invalid numbers
-    /// become 0, as in the v1 API.
+    /// The protection threshold, 0 if it is missing. As in Nacos, it may be out of range. If not `strict`, invalid
+    /// numbers become 0, as in the v1 API.
     fn threshold(&self, strict: bool) -> Result<f64, NacosError> {
         match self.given("protectThreshold").map_or(Ok(0.0), NacosError::parsed::<f64>) {
             Ok(threshold) if threshold.is_finite() => Ok(threshold),
@@ -170,6 +180,7 @@ impl NacosCall<'_> {
         }
     }
 
+    /// Builds the settings of a service from this threshold and the parameters `selector` and `metadata`.
     fn service_metadata(&self, threshold: f64) -> Result<ServiceMetadata, NacosError> {
         Ok(ServiceMetadata {
             protect_threshold: Some(threshold),
@@ -198,10 +209,13 @@ impl From<SelectorError> for NacosError {
     }
 }
 
+/// The response with the settings of a service and of its clusters, in the request's API version.
 fn shown(call: &NacosCall<'_>, service: &ServiceKey, detail: &ServiceDetail) -> NextStep {
-    let (set, clusters) = (&detail.metadata, &detail.clusters);
+    let set = &detail.metadata;
+    let clusters = &detail.clusters;
     let threshold = set.protect_threshold.unwrap_or(0.0);
-    let (metadata, selector) = (MetadataJson(&set.metadata), SelectorJson(&set.selector));
+    let metadata = MetadataJson(&set.metadata);
+    let selector = SelectorJson(&set.selector);
     if call.version == V1 {
         let clusters: Vec<Value> = clusters
             .iter()
@@ -234,6 +248,7 @@ fn shown(call: &NacosCall<'_>, service: &ServiceKey, detail: &ServiceDetail) -> 
     }))
 }
 
+/// The health check and the metadata of a service's cluster, as JSON of the v2 or v3 API.
 fn cluster(call: &NacosCall<'_>, name: &str, set: &ClusterMetadata) -> Value {
     let mut cluster = json!({
         "clusterName": name,

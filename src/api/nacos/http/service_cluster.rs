@@ -16,11 +16,11 @@ pub(super) const ROUTES: &[Route] = &[
     Route::nacos(Put, "/v1/ns/cluster", V1, &UPDATE),
     Route::nacos(Put, "/v3/admin/ns/cluster", V3, &UPDATE),
     Route::nacos(Put, "/v3/console/ns/service/cluster", V3, &UPDATE),
-    Route::nacos(Put, "/v1/ns/health", V1, &FIND),
-    Route::nacos(Put, "/v1/ns/health/instance", V1, &FIND),
-    Route::nacos(Put, "/v2/ns/health", V2, &FIND),
-    Route::nacos(Put, "/v2/ns/health/instance", V2, &FIND),
-    Route::nacos(Put, "/v3/admin/ns/health/instance", V3, &FIND),
+    Route::nacos(Put, "/v1/ns/health", V1, &SET_HEALTH),
+    Route::nacos(Put, "/v1/ns/health/instance", V1, &SET_HEALTH),
+    Route::nacos(Put, "/v2/ns/health", V2, &SET_HEALTH),
+    Route::nacos(Put, "/v2/ns/health/instance", V2, &SET_HEALTH),
+    Route::nacos(Put, "/v3/admin/ns/health/instance", V3, &SET_HEALTH),
     Route::nacos(Get, "/v1/ns/health/checkers", V1, &CHECKERS),
     Route::nacos(Get, "/v3/admin/ns/health/checkers", V3, &CHECKERS),
     Route::nacos(Any, "/v1/ns/health/server", V1, &GREETING),
@@ -41,7 +41,7 @@ const UPDATE: Operation = Operation::new(OperationId::UpdateCluster, update)
     .params(&[SERVICE, CLUSTER.required(), CHECK_PORT, USE_INSTANCE_PORT, CHECKER, NAMESPACE, GROUP, METADATA])
     .faults(&[503, 504]);
 
-const FIND: Operation = Operation::new(OperationId::SetHealth, find)
+const SET_HEALTH: Operation = Operation::new(OperationId::SetHealth, set_health)
     .params(&[HEALTHY.required(), SERVICE, IP, PORT, NAMESPACE, GROUP, CLUSTER])
     .faults(&[503, 504]);
 
@@ -49,6 +49,7 @@ const CHECKERS: Operation = Operation::new(OperationId::ListHealthCheckers, chec
 
 const GREETING: Operation = Operation::new(OperationId::Greet, greet);
 
+/// Replaces the health check and the metadata of one cluster of an existing service.
 fn update(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let service = call.service()?;
     let cluster = call.legal_clusters(call.required("clusterName", "String")?)?;
@@ -70,7 +71,9 @@ fn update(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     Ok(propose(MetadataOperation::UpdateCluster { service, cluster: cluster.into(), metadata }))
 }
 
-fn find(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
+/// Sets the health of a persistent instance by hand. Refused unless the checker of its cluster is `NONE`, because a
+/// probe would overwrite the value. For an ephemeral service with that checker it answers `ok`, and changes nothing.
+fn set_health(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let v1 = call.version == V1;
     let healthy = ["healthy", "valid"].into_iter().find(|name| v1 && call.given(name).is_some());
     if !v1 {
@@ -100,6 +103,7 @@ fn find(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     }
 }
 
+/// Answers with the types of health checks and their default settings.
 fn checkers(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let http = HealthChecker::Http { path: "".into(), headers: "".into(), expected_response_code: 200 };
     let mysql = HealthChecker::Mysql { user: None, password: None, command: None };
@@ -118,6 +122,7 @@ fn checkers(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     Ok(if call.version == V1 { NacosAnswer::bare(&by_type).into() } else { NacosAnswer::json(&by_type) })
 }
 
+/// Answers the old server health check of Nacos with a greeting and the number of services.
 fn greet(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let services = call.api.connections.runtime().stats().size.services;
     let greeting = format!("Hello! I am Roster and healthy! total services: {services}");

@@ -33,6 +33,8 @@ const SUBSCRIBERS: Operation = Operation::new(OperationId::ListSubscribers, subs
 /// Default page size of the v1 API.
 const SIZE_V1: i32 = 1_000;
 
+/// Answers with a page of a service's subscribers on all nodes, or only on this one with `aggregation=false`. In v1 the
+/// name of the service is a pattern.
 fn subscribers(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let version = call.version;
     let wanted = SubscriberQuery { service: call.service()?, patterns: version == V1 };
@@ -57,15 +59,19 @@ fn subscribers(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     }))
 }
 
+/// Sorts the subscribers, drops duplicates of polling clients, and encodes one page for this API version.
 fn to_json(version: ApiVersion, page: PageRange, mut all: Vec<SubscriberSummary>) -> NacosAnswer {
     if version != V1 {
         // The cluster filter is not part of this response.
-        all.iter_mut().for_each(|one| one.clusters.clear());
+        for one in &mut all {
+            one.clusters.clear();
+        }
     }
     all.sort_unstable();
     // A client that polls may be known to several nodes. Each connection is a subscriber of its own.
     all.dedup_by(|a, b| a.port != 0 && a == b);
-    let (count, chosen) = (all.len(), page.of(all));
+    let count = all.len();
+    let chosen = page.of(all);
     if version == V1 {
         return NacosAnswer::of(&SubscriberListV1 {
             subscribers: chosen.iter().map(SubscriberV1::new).collect(),

@@ -28,13 +28,16 @@ const SET: Operation = Operation::new(OperationId::SetSwitch, set).params(&[
     Param::boolean("debug", "false", "Change only this node."),
 ]);
 
+/// Answers with the values of all switches.
 fn show(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let switches = call.context.reader()?.committed_switches()?;
     Ok(NacosAnswer::json(&shown(call.version, &switches)))
 }
 
+/// Sets a switch for the whole cluster through Raft, or only on this node with `debug=true`. Unknown names are ignored.
 fn set(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
-    let (entry, value) = (call.single("entry", "String")?, call.single("value", "String")?);
+    let entry = call.single("entry", "String")?;
+    let value = call.single("value", "String")?;
     let this_node_only = call.read_flag("debug")?;
     let switch = read(entry, value).map_err(NacosError::validation)?;
     if SWITCHES.iter().any(|row| row.entry == entry && !row.acts) {
@@ -74,16 +77,18 @@ fn read(entry: &str, value: &str) -> Result<Option<Switch>, String> {
     Ok(Some(Switch { name: row.name.into(), value }))
 }
 
+/// Parses a number, with the error text of Java.
 fn number<T: std::str::FromStr>(value: &str) -> Result<T, String> {
     value.parse().map_err(|_| format!("For input string: \"{value}\""))
 }
 
-/// Parses a number that fits into the signed 64 bits of the clients.
+/// Parses a number from 0 to `i64::MAX`, because clients read it as a Java `long`.
 fn long(value: &str) -> Result<u64, String> {
     let number = number(value)?;
     if i64::try_from(number).is_ok() { Ok(number) } else { Err(format!("{number} is too large")) }
 }
 
+/// Parses a duration in milliseconds, and checks the minimum of the switch `entry`.
 fn read_millis(entry: &str, value: &str) -> Result<u64, String> {
     let millis = long(value)?;
     match entry {
@@ -95,6 +100,7 @@ fn read_millis(entry: &str, value: &str) -> Result<u64, String> {
     }
 }
 
+/// Parses and checks the JSON with `min`, `max` and `factor` for the intervals of health checks.
 fn read_pace(entry: &str, value: &str) -> Result<Value, String> {
     #[derive(Deserialize)]
     struct Pace {
@@ -139,7 +145,8 @@ fn read_push_version(value: &str) -> Result<Switch, String> {
     }
 }
 
-/// Parses `path:status,path:status`. An empty text means no paths.
+/// Parses `path:status,path:status` into a JSON object, which is empty for an empty text. `None` unless each path
+/// begins with `/` and has a status from 200 to 599.
 fn read_limited_urls(value: &str) -> Option<Value> {
     let pairs = value.split(',').filter(|_| !value.is_empty()).map(|pair| {
         let (path, status) = pair.split_once(':')?;
@@ -150,7 +157,7 @@ fn read_limited_urls(value: &str) -> Option<Value> {
     pairs.collect()
 }
 
-/// All switches under the names that a generation has for them.
+/// All switches as JSON, under the names that this API version has for them.
 fn shown(version: ApiVersion, switches: &Switches) -> Value {
     let mut all = json!({
         "name": "00-00---000-NACOS_SWITCH_DOMAIN-000---00-00",

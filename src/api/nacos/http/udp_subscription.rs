@@ -7,8 +7,8 @@ use roster_model::{Attributes, Switches};
 
 use crate::nacos::http::{ApiVersion, NacosCall, NacosError};
 
-/// Clients that support pushes over UDP: how their user agent starts, and the switch that sets the minimum version. Other
-/// clients may send a port without wanting pushes.
+/// Clients that support pushes over UDP: how their user agent starts, and the switch that sets the minimum version.
+/// Other clients may send a port without wanting pushes.
 const PUSHABLE: [(&str, &str); 6] = [
     ("Nacos-Java-Client:v", "pushVersionOfJava"),
     ("Nacos-Go-Client:v", "pushVersionOfGo"),
@@ -19,7 +19,9 @@ const PUSHABLE: [(&str, &str); 6] = [
 ];
 
 impl NacosCall<'_> {
-    /// The address for pushes to the caller of a list. `None` if it gets no pushes.
+    /// The address at which the sender of a query for instances wants UDP pushes. `None` if its SDK or API version
+    /// takes none, or if it names no valid port and unicast IP. Only admins may name another IP than their own. Fails
+    /// if the port is no number.
     pub(super) fn udp_address(&self) -> Result<Option<SocketAddr>, NacosError> {
         if !takes_pushes(&self.context.caller.agent, &self.api.switches()) {
             return Ok(None);
@@ -49,13 +51,15 @@ impl NacosCall<'_> {
     }
 }
 
-/// Refuses broadcast and multicast addresses, so that nobody can make the node send datagrams to a whole network.
+/// Whether this is a unicast address: not unspecified, multicast or broadcast. Nobody may make the node send datagrams
+/// to a whole network.
 fn is_one_machine(ip: &IpAddr) -> bool {
     let broadcast = matches!(ip, IpAddr::V4(v4) if v4.is_broadcast());
     !ip.is_unspecified() && !ip.is_multicast() && !broadcast
 }
 
-/// Whether a client with this agent gets pushes over UDP.
+/// Whether UDP pushes are switched on, and `agent` names an SDK that supports them, in at least the version that the
+/// switches require.
 fn takes_pushes(agent: &str, switches: &Switches) -> bool {
     let is_pushable = |(prefix, switch): &(&str, &str)| {
         let given = agent.strip_prefix(prefix);

@@ -50,7 +50,7 @@ fn look(machine: &Machine) -> NodeState {
     let is_alarmed = group.rolled_back.is_cancelled() || group.problems.lock().iter().any(GroupProblem::stops_serving);
     assert!(!is_alarmed, "{} distrusts its data, although all disks keep their promises", machine.name);
     let seen = NodeState { life: machine.lives, ..NodeState::default() };
-    match group.part() {
+    match group.participation() {
         Participation::Starting => NodeState { part: "starting", ..seen },
         Participation::Waiting(_) => NodeState { part: "waiting", ..seen },
         Participation::Broken(_) => NodeState { part: "broken", ..seen },

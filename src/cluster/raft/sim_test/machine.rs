@@ -139,7 +139,8 @@ fn runtime(machine: &Machine) -> Arc<Runtime> {
     // The server would store a ceiling for its clock and raise it regularly. This one is high enough for the whole run.
     let data = TempDir::new().expect("a directory");
     let data = DataDir::open(data.path()).expect("is usable");
-    let runtime = Runtime::start_by(clock(machine), node::NodeSettings::DEFAULT, membership, &data).expect("starts");
+    let runtime =
+        Runtime::start_with_clock(clock(machine), node::NodeSettings::DEFAULT, membership, &data).expect("starts");
     runtime.handle(Input::CeilingStored(EPOCH.as_millis() as u64 * 2)).expect("not refused");
     runtime
 }

@@ -1,8 +1,9 @@
 //! The applied state on disk: the newest snapshot, and *steps* with the changes since then.
 //!
-//! A step contains the changed pairs of several log entries, the id of the last one, and the members at that point. It is
-//! compressed. Changes are collected in memory until a step is worth writing. Callers never wait for that: after a crash the missing entries are applied
-//! again from the log. The log is deleted only up to a snapshot, and a snapshot makes the steps before it unnecessary.
+//! A step contains the changed pairs of several log entries, the id of the last one, and the members at that point. It
+//! is compressed. Changes are collected in memory until a step is worth writing. Callers never wait for that: after a
+//! crash the missing entries are applied again from the log. The log is deleted only up to a snapshot, and a snapshot
+//! makes the steps before it unnecessary.
 
 use std::{ops::ControlFlow, sync::Arc};
 
@@ -28,7 +29,7 @@ use crate::raft::{
 
 /// First byte of the keys of steps in `Tree::State`. The index of the step's last log entry follows.
 const STEP: u8 = 2;
-/// The most database values that are deleted at once.
+/// The maximum number of database values that are deleted at once.
 const DELETED_AT_ONCE: usize = 1_024;
 /// A step is written once it has this many changed pairs, or this many bytes.
 const STEP_PAIRS: usize = 1_024;
@@ -59,10 +60,12 @@ impl AppliedStore {
         Self { disk, unwritten: Mutex::default() }
     }
 
-    /// Applies all steps that follow the newest snapshot, and deletes older ones.
+    /// Brings `applied`, the state of the newest snapshot, up to date with the batches of changes (steps) stored since.
+    /// Deletes the steps that the snapshot contains. Fails if a step is damaged, or one is missing before it.
     pub(super) fn load(&self, applied: &mut AppliedState) -> Result<(), StoreError> {
         self.forget(applied.meta.last_log_id)?;
-        let (disk, mut failed) = (&*self.disk, None);
+        let disk = &*self.disk;
+        let mut failed = None;
         record::for_each(disk, Tree::State, &step_key(0), None, &mut |_, step| {
             failed = apply_step(applied, &step).err();
             if failed.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
@@ -71,7 +74,8 @@ impl AppliedStore {
         failed.map_or(Ok(()), |what| Err(StoreError::damaged(disk.dir(), what)))
     }
 
-    /// Takes the changes up to the log entry in `meta`. They are written later, with others.
+    /// Buffers the changed pairs of the log entries up to the one in `meta`. Writes the buffer to the database, without
+    /// a sync, once it is full. What a crash loses is applied again from the log.
     pub(crate) fn add(&self, pairs: Vec<Pair>, meta: SnapshotMeta) -> Result<(), StoreError> {
         let mut unwritten = self.unwritten.lock();
         for (key, value) in pairs {
@@ -85,6 +89,7 @@ impl AppliedStore {
         self.write(&mut unwritten)
     }
 
+    /// Writes the collected changes to the database as one compressed step, without a sync.
     fn write(&self, unwritten: &mut PendingWrites) -> Result<(), StoreError> {
         let PendingWrites { after, changes, meta, .. } = std::mem::take(unwritten);
         let Some((last, meta)) = meta.and_then(|meta| Some((meta.last_log_id?, meta))) else { return Ok(()) };
@@ -99,13 +104,15 @@ impl AppliedStore {
         disk::barrier(&*self.disk).await
     }
 
-    /// To be called when a snapshot of the leader, which ends with log entry `last`, replaces the whole state.
+    /// Discards the buffered changes, and the stored ones up to log entry `last`, because a snapshot of the leader that
+    /// ends there replaces the whole state.
     pub(crate) fn replace(&self, last: Option<LogId>) -> Result<(), StoreError> {
         *self.unwritten.lock() = PendingWrites { after: last, ..PendingWrites::default() };
         self.forget(last)
     }
 
-    /// Deletes the steps up to a log entry that a snapshot contains. May block on the disk.
+    /// Deletes the stored batches of changes up to and including log entry `upto`, which a snapshot now covers. Does
+    /// nothing for `None`. May block on the disk.
     pub(crate) fn forget(&self, upto: Option<LogId>) -> Result<(), StoreError> {
         let Some(upto) = upto else { return Ok(()) };
         while record::remove(&*self.disk, Tree::State, &step_key(0), Some(&step_key(upto.index + 1)), DELETED_AT_ONCE)?
@@ -115,7 +122,8 @@ impl AppliedStore {
     }
 }
 
-/// Applies a step. It may contain changes that the state has already. Setting them again does no harm.
+/// Decodes a stored batch of changes, and applies it to `applied`. It may overlap with what is applied already. Fails
+/// if it is damaged, or if there is a gap before it.
 fn apply_step(applied: &mut AppliedState, step: &[u8]) -> Result<(), String> {
     // Its checksum was right, and one batch of entries may make it of any length.
     let step = Bytes::from(decompress(step, usize::MAX).ok_or("stored changes cannot be decompressed")?);

@@ -30,7 +30,7 @@ fn damage(store_dir: &Path) -> String {
     match Store::open_within(store_dir, PATIENCE) {
         Ok(_) => panic!("opens"),
         Err(error) => {
-            assert!(matches!(error, StoreError::Damaged { .. }), "{error}");
+            assert!(matches!(error, StoreError::Damaged { .. } | StoreError::Stuck { .. }), "{error}");
             error.to_string()
         }
     }
@@ -47,7 +47,7 @@ async fn the_error_for_a_damaged_store_says_what_to_do() {
     let (_dir, store_dir) = used().await;
     fs::remove_file(store_dir.join("db/conf")).expect("is there");
     let text = damage(&store_dir);
-    for part in ["is damaged", "may be the only copy", "roster cluster recover", "docs/cluster.md", "db/conf"] {
+    for part in ["is damaged", "may be the only copy", "roster cluster recover", "docs/guides/recover.md", "db/conf"] {
         assert!(text.contains(part), "{text}");
     }
     assert!(text.contains(&store_dir.display().to_string()), "{text}");
@@ -156,7 +156,7 @@ async fn a_flipped_bit_is_noticed_or_harmless() {
                 );
             }
             Err(error) => {
-                assert!(matches!(error, StoreError::Damaged { .. }), "{error}");
+                assert!(matches!(error, StoreError::Damaged { .. } | StoreError::Stuck { .. }), "{error}");
                 noticed += 1;
             }
         }

@@ -1,11 +1,12 @@
 //! A [`Disk`] in the database sled. No other file uses sled.
 //!
 //! sled does not keep the promises of [`Disk`] by itself:
-//! - Its flush does not sync the file, the directory, or values that are longer than a segment. So each barrier also syncs the
-//!   file, opening syncs the rest, and `record.rs` splits long values.
+//! - Its flush does not sync the file, the directory, or values that are longer than a segment. So each barrier also
+//!   syncs the file, opening syncs the rest, and `record.rs` splits long values.
 //! - It answers damage with a panic, an endless loop or an empty database. Here each of these becomes an error.
 //!
-//! A new store is created in a directory beside the final one and renamed at the end. So an unfinished one has never been used.
+//! A new store is created in a directory beside the final one and renamed at the end. So an unfinished one has never
+//! been used.
 
 use std::{
     fs::{self, File},
@@ -13,7 +14,11 @@ use std::{
     ops::ControlFlow,
     panic::{AssertUnwindSafe, catch_unwind},
     path::{Path, PathBuf},
-    sync::mpsc,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+        mpsc,
+    },
     thread,
     time::Duration,
 };
@@ -30,11 +35,17 @@ use crate::raft::store::{
     record::FORMAT,
 };
 
-/// Size of sled's cache in bytes. Its default is 1 GiB. Little is read from it: the state and the newest entries are in memory.
+/// Size of sled's cache in bytes. Its default is 1 GiB. Little is read from it: the state and the newest entries are in
+/// memory.
 const CACHE: u64 = 1 << 20;
-/// How long opening may take. A million log entries take less than a second, but a damaged file can keep sled in a loop.
-pub(super) const PATIENCE: Duration = Duration::from_secs(60);
-/// How often opening is tried while another process has the database open, and the pause between. It may be about to exit.
+/// How long opening may take. A million log entries take less than a second, but a damaged file can keep sled in a
+/// loop.
+pub(super) const OPEN_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long one read may take while the database is opened, and how often that is checked.
+const READ_TIMEOUT: Duration = Duration::from_secs(5);
+const PROGRESS_PERIOD: Duration = Duration::from_millis(100);
+/// How often opening is tried while another process has the database open, and the pause between. It may be about to
+/// exit.
 const TRIES: u32 = 200;
 const BETWEEN_TRIES: Duration = Duration::from_millis(10);
 const FORMAT_NAME: &str = "format";
@@ -52,14 +63,14 @@ pub(super) struct Database {
 
 impl Database {
     /// Opens the store in a directory, or creates one if the directory is missing or empty.
-    pub(super) fn open(dir: &Path, patience: Duration) -> Result<Self, StoreError> {
+    pub(super) fn open(dir: &Path, timeout: Duration) -> Result<Self, StoreError> {
         let beside = durable::beside(dir);
         // An earlier process did not finish creating the store.
         if beside.exists() {
             fs::remove_dir_all(&beside).map_err(|cause| StoreError::io(&beside, cause))?;
         }
         if is_empty(dir)? {
-            make(dir, &beside, patience)?;
+            make(dir, &beside, timeout)?;
         }
         check_format(dir)?;
         let path = dir.join(DATABASE_NAME);
@@ -69,7 +80,7 @@ impl Database {
             }
         }
         remove_unfinished(&path)?;
-        let (database, trees) = open_sled(dir, &path, patience)?;
+        let (database, trees) = open_sled(dir, &path, timeout)?;
         if !database.was_recovered() {
             return Err(StoreError::damaged(dir, "the database was found empty"));
         }
@@ -77,8 +88,10 @@ impl Database {
         Self::with_flusher(dir, &path, database, trees)
     }
 
+    /// Wraps an open sled database, and starts the thread that flushes and syncs it for each barrier.
     fn with_flusher(dir: &Path, path: &Path, database: sled::Db, trees: [sled::Tree; 3]) -> Result<Self, StoreError> {
-        let (broken, file_path) = (FirstError::default(), path.join("db"));
+        let broken = FirstError::default();
+        let file_path = path.join("db");
         let file = File::open(&file_path).map_err(|cause| StoreError::io(&file_path, cause))?;
         let dir_path = dir.to_owned();
         let barrier = move || {
@@ -104,6 +117,7 @@ impl Drop for Database {
     }
 }
 
+/// Whether a directory is empty or does not exist.
 fn is_empty(dir: &Path) -> Result<bool, StoreError> {
     match fs::read_dir(dir) {
         Ok(mut entries) => Ok(entries.next().is_none()),
@@ -113,12 +127,12 @@ fn is_empty(dir: &Path) -> Result<bool, StoreError> {
 }
 
 /// Creates an empty store beside the final directory, and renames it.
-fn make(dir: &Path, beside: &Path, patience: Duration) -> Result<(), StoreError> {
+fn make(dir: &Path, beside: &Path, timeout: Duration) -> Result<(), StoreError> {
     let path = beside.join(DATABASE_NAME);
     for part in [&path, &beside.join(SNAPSHOTS_NAME)] {
         fs::create_dir_all(part).map_err(|cause| StoreError::io(part, cause))?;
     }
-    drop(open_sled(dir, &path, patience)?);
+    drop(open_sled(dir, &path, timeout)?);
     sync_all(beside, &path)?;
     witness(beside, &[])?;
     write_format(beside)?;
@@ -147,6 +161,7 @@ fn sync_all(dir: &Path, path: &Path) -> Result<(), StoreError> {
     files::sync(dir)
 }
 
+/// Fails if the store's file `format` is missing or damaged, or names a format that this release cannot read.
 fn check_format(dir: &Path) -> Result<(), StoreError> {
     let path = dir.join(FORMAT_NAME);
     let Some(bytes) = files::read(&path)? else {
@@ -168,6 +183,7 @@ fn write_format(dir: &Path) -> Result<(), StoreError> {
     })
 }
 
+/// Atomically replaces the witness file, which later reveals whether the database has lost data.
 fn witness(dir: &Path, bytes: &[u8]) -> Result<(), StoreError> {
     files::replace(dir, WITNESS_NAME, |file| {
         let crc = crc32fast::hash(bytes).to_be_bytes();
@@ -177,30 +193,55 @@ fn witness(dir: &Path, bytes: &[u8]) -> Result<(), StoreError> {
 
 type OpenDatabase = (sled::Db, [sled::Tree; 3]);
 
-/// Opens sled on a thread of its own. If it does not finish in time, the thread is abandoned.
-fn open_sled(dir: &Path, path: &Path, patience: Duration) -> Result<OpenDatabase, StoreError> {
-    let (sender, receiver) = mpsc::sync_channel(1);
-    let (dir_path, path) = (dir.to_owned(), path.to_owned());
-    let open = move || {
-        let opened = catch_unwind(AssertUnwindSafe(|| {
-            let database = open_unlocked(&path)?;
-            let trees = [database.open_tree("log")?, database.open_tree("meta")?, database.open_tree("state")?];
-            database.flush()?;
-            Ok((database, trees))
-        }));
-        let opened = match opened {
-            Ok(opened) => opened.map_err(|error| failed(&dir_path, error)),
-            Err(panic) => Err(panicked(&dir_path, &*panic)),
-        };
-        // The caller may have given up.
-        let _ = sender.send(opened);
-    };
-    thread::Builder::new().name("raft-open".into()).spawn(open).map_err(|cause| StoreError::io(dir, cause))?;
-    receiver.recv_timeout(patience).unwrap_or_else(|_| {
-        Err(StoreError::damaged(dir, format!("the database did not open within {} s", patience.as_secs())))
+/// Opens sled and reads all of it once, because damage can keep a later read in an endless loop, too.
+fn open_sled(dir: &Path, path: &Path, timeout: Duration) -> Result<OpenDatabase, StoreError> {
+    let path = path.to_owned();
+    supervise(dir, timeout, move |reads| {
+        let database = open_unlocked(&path)?;
+        reads.fetch_add(1, Relaxed);
+        let trees = [database.open_tree("log")?, database.open_tree("meta")?, database.open_tree("state")?];
+        for pair in trees.iter().flatten() {
+            pair?;
+            reads.fetch_add(1, Relaxed);
+        }
+        reads.store(0, Relaxed);
+        database.flush()?;
+        Ok((database, trees))
     })
 }
 
+/// Runs `work` on a thread of its own, and abandons the thread if it makes no progress for `timeout`.
+///
+/// `work` counts its reads in its argument, and keeps that at 0 while it does something else. A single read has a
+/// shorter timeout, because sled allocates memory in its loop.
+fn supervise<T: Send + 'static>(
+    dir: &Path,
+    timeout: Duration,
+    work: impl FnOnce(&AtomicU64) -> sled::Result<T> + Send + 'static,
+) -> Result<T, StoreError> {
+    let (sender, receiver) = mpsc::sync_channel(1);
+    let reads = Arc::new(AtomicU64::new(0));
+    let counted = reads.clone();
+    // The receiver is gone if the thread was abandoned.
+    let run = move || drop(sender.send(catch_unwind(AssertUnwindSafe(|| work(&counted)))));
+    thread::Builder::new().name("raft-open".into()).spawn(run).map_err(|cause| StoreError::io(dir, cause))?;
+    let mut last_reads = 0;
+    // A sum of short waits, so that a pause of the whole process does not count.
+    let mut stalled = Duration::ZERO;
+    loop {
+        if let Ok(result) = receiver.recv_timeout(PROGRESS_PERIOD) {
+            return result.map_err(|panic| panicked(dir, &*panic))?.map_err(|error| failed(dir, error));
+        }
+        let reads = reads.load(Relaxed);
+        stalled = if reads == last_reads { stalled + PROGRESS_PERIOD } else { Duration::ZERO };
+        last_reads = reads;
+        if stalled >= timeout || (reads > 0 && stalled >= READ_TIMEOUT) {
+            return Err(StoreError::Stuck { dir: dir.to_owned(), stalled });
+        }
+    }
+}
+
+/// Opens sled, and retries for a while if another process, which may be about to exit, still has its lock.
 fn open_unlocked(path: &Path) -> Result<sled::Db, sled::Error> {
     let config = sled::Config::new().path(path).flush_every_ms(None).cache_capacity(CACHE);
     for _ in 0..TRIES {
@@ -293,12 +334,28 @@ impl Disk for Database {
     }
 }
 
-/// The content of the witness file of a store.
+/// Reads the witness file of the store in `dir`, and strips its checksum. A missing file or a wrong checksum means that
+/// the store is damaged.
 pub(super) fn witnessed(dir: &Path) -> Result<Vec<u8>, StoreError> {
     let damaged = |how| StoreError::damaged(dir, format!("the file {WITNESS_NAME} is {how}"));
     let bytes = files::read(&dir.join(WITNESS_NAME))?.ok_or_else(|| damaged("missing"))?;
     match bytes.split_first_chunk() {
         Some((crc, bytes)) if u32::from_be_bytes(*crc) == crc32fast::hash(bytes) => Ok(bytes.to_vec()),
         _ => Err(damaged("not as it was written")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_read_that_never_returns_is_an_error() {
+        let (_release, released) = mpsc::sync_channel::<()>(1);
+        let result = supervise(Path::new("store"), OPEN_TIMEOUT, move |reads| {
+            reads.fetch_add(1, Relaxed);
+            Ok(released.recv())
+        });
+        assert!(matches!(result, Err(StoreError::Stuck { stalled: READ_TIMEOUT, .. })), "{result:?}");
     }
 }

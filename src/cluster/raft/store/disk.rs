@@ -31,9 +31,10 @@ pub(super) type BarrierCallback = Box<dyn FnOnce(Result<(), StoreError>) + Send>
 pub(super) type ScanCallback<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>;
 
 pub(super) trait Disk: Send + Sync + 'static {
-    /// Its name in error messages.
+    /// The directory of the store, for error messages.
     fn dir(&self) -> &Path;
 
+    /// Writes a batch atomically. It can be read at once, but is durable only after the next barrier.
     fn write(&self, tree: Tree, changes: Vec<DiskWrite>) -> Result<(), StoreError>;
 
     fn get(&self, tree: Tree, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError>;
@@ -41,7 +42,8 @@ pub(super) trait Disk: Send + Sync + 'static {
     /// Visits the keys from `from` on. Stops at `before` if that is given.
     fn scan(&self, tree: Tree, from: &[u8], before: Option<&[u8]>, each: ScanCallback<'_>) -> Result<(), StoreError>;
 
-    /// Starts a barrier. Returns when it is started, not when it is done. Waits if too many are under way.
+    /// Requests a sync of all earlier writes, and calls `done` with its result. The future completes when the request
+    /// is queued, not when it is done, and waits if the queue is full.
     fn barrier(&self, done: BarrierCallback) -> BoxFuture<'static, ()>;
 
     /// Stores a value outside the trees. Durable when this returns. It shows later whether the trees lost data.

@@ -6,6 +6,7 @@ use std::{
     panic::{AssertUnwindSafe, catch_unwind},
     path::{Path, PathBuf},
     sync::{Arc, OnceLock},
+    time::Duration,
 };
 
 use thiserror::Error;
@@ -15,7 +16,7 @@ use crate::raft::store::record::FORMAT;
 /// What an operator can do about a damaged file. A node cannot know whether another copy of its data exists.
 pub(crate) const DAMAGE_ADVICE: &str = "Keep the data directory: it may be the only copy. Stop this node. If the other members have a \
     leader, rename the data directory and start the node with `peers` or `join`: it joins them as a new member. Otherwise \
-    `roster cluster recover --dry-run` shows what can be saved (docs/cluster.md)";
+    `roster cluster recover --dry-run` shows what can be saved (docs/guides/recover.md)";
 
 /// Why data could not be stored or read.
 #[derive(Clone, Debug, Error)]
@@ -35,6 +36,17 @@ pub enum StoreError {
         dir: PathBuf,
         /// What is wrong.
         what: String,
+    },
+    /// The database does not return from a call. Its thread cannot be stopped and may use up the memory, so the process
+    /// must end.
+    #[error(
+        "reading the store of the raft group in {dir} made no progress for {stalled:?}. If the disk works, the store is damaged. {DAMAGE_ADVICE}"
+    )]
+    Stuck {
+        /// The directory of the store.
+        dir: PathBuf,
+        /// For how long it has made no progress.
+        stalled: Duration,
     },
     /// Another version of Roster wrote the data, in another format.
     #[error(
@@ -86,12 +98,13 @@ impl From<StoreError> for io::Error {
     }
 }
 
-/// Remembers the first error of a store. From then on every operation fails: after a failed sync the system may have dropped
-/// the data, and the next sync would succeed without it.
+/// Remembers the first error of a store. From then on every operation fails: after a failed sync the system may have
+/// dropped the data, and the next sync would succeed without it.
 #[derive(Clone, Default)]
 pub(super) struct FirstError(Arc<OnceLock<Arc<str>>>);
 
 impl FirstError {
+    /// Fails if any earlier operation of the store has failed.
     pub(super) fn check(&self) -> Result<(), StoreError> {
         self.0.get().map_or(Ok(()), |why| Err(StoreError::Broken(why.clone())))
     }

@@ -1,7 +1,7 @@
 //! The thread that syncs the database. One sync serves all callers that wait for it.
 //!
-//! Promises that a write is reported as durable only after a sync that began after the write. After one failed sync nothing is
-//! reported as durable any more.
+//! Promises that a write is reported as durable only after a sync that began after the write. After one failed sync
+//! nothing is reported as durable any more.
 
 use std::{io, path::PathBuf, thread};
 
@@ -9,7 +9,7 @@ use tokio::sync::mpsc;
 
 use crate::raft::store::{StoreError, disk::BarrierCallback, error::FirstError};
 
-/// The most callers that wait in the queue. Further ones wait before they can join it.
+/// The maximum number of callers that wait in the queue. Further ones wait before they can join it.
 const WAITING: usize = 1_024;
 
 pub(super) struct Flusher {
@@ -29,13 +29,16 @@ impl Flusher {
             let mut taken = Vec::new();
             while waiting.blocking_recv_many(&mut taken, WAITING) > 0 {
                 let result = broken.guard(&dir, &mut barrier);
-                taken.drain(..).for_each(|done| done(result.clone()));
+                for done in taken.drain(..) {
+                    done(result.clone());
+                }
             }
         };
         let thread = thread::Builder::new().name("raft-flush".into()).spawn(flush)?;
         Ok(Self { queue: Some(queue), thread: Some(thread) })
     }
 
+    /// The channel for requesting a sync. Each callback gets the result of a sync that began after it was sent.
     pub(super) fn queue(&self) -> mpsc::Sender<BarrierCallback> {
         self.queue.clone().expect("until it is dropped")
     }

@@ -5,8 +5,8 @@
 //! - A vote is durable when `save_vote` returns.
 //! - The log never has a gap.
 //!
-//! Purging only records up to which entry the log is purged. The entries themselves are deleted in the background, a few at a
-//! time, because deleting many at once would delay raft.
+//! Purging only records up to which entry the log is purged. The entries themselves are deleted in the background, a
+//! few at a time, because deleting many at once would delay raft.
 
 use std::{
     collections::VecDeque,
@@ -39,8 +39,8 @@ use crate::raft::{
     types::{Entry, LogId, TypeConfig, Vote},
 };
 
-/// The newest entries are also kept in memory, up to this number and size, because they are read soon: to replicate and to
-/// apply them.
+/// The newest entries are also kept in memory, up to this number and size, because they are read soon: to replicate and
+/// to apply them.
 const CACHED: usize = 4_096;
 const CACHED_BYTES: usize = 1 << 20;
 /// How long the witness file may lag behind the log. After a crash, damage to newer entries goes unnoticed.
@@ -90,6 +90,7 @@ struct DurableRange {
 }
 
 impl Tail {
+    /// Records an appended entry of `bytes` bytes and caches it. Evicts the oldest entries if the cache is full.
     fn push(&mut self, bytes: usize, entry: Entry) {
         let first = self.meta.entries.map_or(entry.log_id.index, |(first, _)| first);
         self.meta.entries = Some((first, entry.log_id));
@@ -122,6 +123,7 @@ impl Tail {
         };
     }
 
+    /// Forgets the entries up to and including `upto`, and moves the start of the log behind them.
     fn purge(&mut self, upto: LogId) {
         while self.entries.front().is_some_and(|(_, entry)| entry.log_id.index <= upto.index) {
             self.pop_front();
@@ -135,13 +137,14 @@ impl Tail {
             .map(|(first, last)| (first.max(upto.index + 1), last));
     }
 
-    /// The entries from `from` on, if all of them are in memory.
-    fn read(&self, from: u64, to: u64, most: usize) -> Option<Vec<Entry>> {
+    /// The cached entries in `from..to`, up to `max_bytes` but at least one. `None` if `from` is older than the cache,
+    /// so that the disk must be read.
+    fn read(&self, from: u64, to: u64, max_bytes: usize) -> Option<Vec<Entry>> {
         let first = self.entries.front().map(|(_, entry)| entry.log_id.index).filter(|first| *first <= from)?;
         let skipped = usize::try_from(from - first).expect("the entries are in memory");
         let mut taken = 0;
         let within = |(bytes, entry): &&(usize, Entry)| {
-            let fits = entry.log_id.index < to && (taken == 0 || taken + bytes <= most);
+            let fits = entry.log_id.index < to && (taken == 0 || taken + bytes <= max_bytes);
             taken += bytes;
             fits
         };
@@ -163,7 +166,8 @@ impl LogStore {
         tail.meta.vote.is_some() || tail.meta.last().is_some()
     }
 
-    /// Returns when the entry with this index is durable on this node. Returns at once if the log does not reach that far.
+    /// Waits until the log is durable on this node up to `index`, or up to its current end if that is lower. Fails if a
+    /// sync has failed.
     pub(crate) async fn durable(&self, index: u64) -> Result<(), StoreError> {
         let end = self.inner.tail.lock().meta.end().min(index + 1);
         let mut watched = self.inner.durable.subscribe();
@@ -182,7 +186,7 @@ impl LogStore {
         tail.sizes.bytes_of_newest(tail.meta.end().saturating_sub(last.map_or(0, |last| last.index + 1)))
     }
 
-    /// The lowest index from which on the log has no more than so many bytes.
+    /// The first index of the longest suffix of the log that fits into `bytes`. One past the last entry if none fits.
     pub(crate) fn first_within(&self, bytes: u64) -> u64 {
         let tail = self.inner.tail.lock();
         tail.meta.end() - tail.sizes.count_within(bytes)
@@ -206,7 +210,8 @@ impl LogStore {
         }
     }
 
-    /// Makes the vote and the log durable, and records them in the witness file. From then on, the loss of any entry is noticed.
+    /// Makes the vote and the log durable, and records them in the witness file. From then on, the loss of any entry is
+    /// noticed.
     pub(crate) async fn update_witness(&self) -> Result<(), StoreError> {
         let (number, witness) = {
             let mut tail = self.inner.tail.lock();
@@ -226,9 +231,11 @@ impl LogStore {
         .await
     }
 
-    /// Starts a barrier for the entries before `end`.
+    /// Queues a sync, without waiting for it. When it succeeds, the entries before index `end` count as durable, unless
+    /// the log was truncated meanwhile. `done` gets the result.
     async fn flush(&self, end: u64, done: impl FnOnce(Result<(), StoreError>) + Send + 'static) {
-        let (inner, truncations) = (self.inner.clone(), self.inner.tail.lock().truncations);
+        let inner = self.inner.clone();
+        let truncations = self.inner.tail.lock().truncations;
         let flushed = move |result: Result<(), StoreError>| {
             inner.durable.send_modify(|durable| {
                 if let Err(error) = &result {
@@ -246,26 +253,29 @@ impl LogStore {
         self.inner.disk.barrier(Box::new(flushed)).await;
     }
 
+    /// Writes a metadata record such as the vote, without a sync.
     fn set(&self, key: &[u8], value: bytes::Bytes) -> Result<(), StoreError> {
         record::write(&*self.inner.disk, Tree::Meta, [(key.to_vec(), Some(value))])
     }
 
-    /// Reads the entries from `from` up to `to`, or fewer if they exceed `most` bytes.
-    fn read(&self, from: u64, to: u64, most: usize) -> Result<Vec<Entry>, StoreError> {
+    /// Reads the entries `from..to` from the cache or the disk, up to `max_bytes` but at least one. The parts of the
+    /// range that are purged or beyond the end are silently left out.
+    fn read(&self, from: u64, to: u64, max_bytes: usize) -> Result<Vec<Entry>, StoreError> {
         loop {
             let (from, to, truncations) = {
                 let tail = self.inner.tail.lock();
                 let first = tail.meta.entries.map_or(u64::MAX, |(first, _)| first);
-                let (from, to) = (from.max(first), to.min(tail.meta.end()));
+                let from = from.max(first);
+                let to = to.min(tail.meta.end());
                 if from >= to {
                     return Ok(Vec::new());
                 }
-                if let Some(entries) = tail.read(from, to, most) {
+                if let Some(entries) = tail.read(from, to, max_bytes) {
                     return Ok(entries);
                 }
                 (from, to, tail.truncations)
             };
-            let read = self.read_disk(from, to, most);
+            let read = self.read_disk(from, to, max_bytes);
             let tail = self.inner.tail.lock();
             // If the log was truncated or purged meanwhile, this may be a mix of old and new entries. Then read again.
             let gone = tail.meta.purged.is_some_and(|purged| purged.index >= from);
@@ -275,24 +285,28 @@ impl LogStore {
         }
     }
 
-    fn read_disk(&self, from: u64, to: u64, most: usize) -> Result<Vec<Entry>, StoreError> {
-        let (mut entries, mut taken) = (Vec::new(), 0);
+    /// Reads the entries `from..to` from the database, up to `max_bytes` but at least one. A missing entry means that
+    /// the store is damaged.
+    fn read_disk(&self, from: u64, to: u64, max_bytes: usize) -> Result<Vec<Entry>, StoreError> {
+        let mut entries = Vec::new();
+        let mut taken = 0;
         runs::for_each(&*self.inner.disk, from, to, &mut |bytes, entry| {
             taken += bytes;
-            if taken > most && !entries.is_empty() {
+            if taken > max_bytes && !entries.is_empty() {
                 return ControlFlow::Break(());
             }
             entries.push(entry);
             ControlFlow::Continue(())
         })?;
         let end = from + entries.len() as u64;
-        if end < to && taken <= most {
+        if end < to && taken <= max_bytes {
             return Err(StoreError::damaged(self.dir(), format!("entry {end} of the log is missing")));
         }
         Ok(entries)
     }
 
-    /// The next entries after `last` that are certainly committed. Empty at the end.
+    /// The next megabyte of committed entries after `last`, the last applied entry. Empty at the end. Fails as damaged
+    /// if entries after `last` are already purged.
     pub(super) fn committed_after(&self, last: Option<LogId>) -> Result<Vec<Entry>, StoreError> {
         let (committed, purged) = {
             let meta = &self.inner.tail.lock().meta;
@@ -307,7 +321,7 @@ impl LogStore {
         self.read(last.map_or(0, |last| last.index + 1), committed.index + 1, READ_BYTES)
     }
 
-    /// Its name in error messages.
+    /// The directory of the store, for error messages.
     pub(super) fn dir(&self) -> &Path {
         self.inner.disk.dir()
     }
@@ -321,8 +335,8 @@ impl LogStore {
 
 /// Deletes purged entries in the background as long as the log is open.
 async fn delete_purged(inner: Weak<LogInner>) {
-    // First wait until the purge record is durable: without it the deleted entries would look like a loss. Do not hold `inner`
-    // meanwhile, because that would keep the database open.
+    // First wait until the purge record is durable: without it the deleted entries would look like a loss. Do not hold
+    // `inner` meanwhile, because that would keep the database open.
     let Some(durable) = inner.upgrade().map(|inner| barrier(&*inner.disk)) else { return };
     let mut more = durable.await.is_ok();
     while more {
@@ -333,6 +347,7 @@ async fn delete_purged(inner: Weak<LogInner>) {
     }
 }
 
+/// Converts a range of log indexes into an inclusive start and an exclusive end.
 fn bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
     let from = match range.start_bound() {
         Bound::Included(from) => *from,
@@ -361,7 +376,8 @@ impl RaftLogReader<TypeConfig> for LogStore {
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        let ((from, to), log) = (bounds(&range), self.clone());
+        let (from, to) = bounds(&range);
+        let log = self.clone();
         let read = move |from| {
             let entries = log.read(from, to, READ_BYTES)?;
             let next = entries.last().map(|last| last.log_id.index + 1);
@@ -418,7 +434,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let bytes = runs::append(&*self.inner.disk, &entries)?;
         let end = {
             let mut tail = self.inner.tail.lock();
-            bytes.into_iter().zip(entries).for_each(|(bytes, entry)| tail.push(bytes, entry));
+            for (bytes, entry) in bytes.into_iter().zip(entries) {
+                tail.push(bytes, entry);
+            }
             if tail.growth >= GROWTH_BYTES {
                 tail.growth = 0;
                 self.inner.grown.notify_one();

@@ -54,7 +54,8 @@ fn read_entry_id(disk: &dyn Disk, key: &[u8]) -> Result<Option<LogId>, StoreErro
     Ok(Some(decode_log_id(id)))
 }
 
-/// Reads the vote and the whole log. So a damaged entry is found now and not later.
+/// Reads the vote, the bounds of the log and the size of each entry. Decodes all entries for that, so that damage is
+/// found at the start and not later.
 pub(super) fn load(disk: &dyn Disk) -> Result<(LogMeta, LogSizes), StoreError> {
     let damaged = |what: String| StoreError::damaged(disk.dir(), what);
     let vote = match record::read(disk, Tree::Meta, VOTE)? {
@@ -64,7 +65,8 @@ pub(super) fn load(disk: &dyn Disk) -> Result<(LogMeta, LogSizes), StoreError> {
         }
         None => None,
     };
-    let (committed, purged) = (read_entry_id(disk, COMMITTED)?, read_entry_id(disk, PURGED)?);
+    let committed = read_entry_id(disk, COMMITTED)?;
+    let purged = read_entry_id(disk, PURGED)?;
     let from = purged.map_or(0, |purged| purged.index + 1);
     let mut entries: Option<(u64, LogId)> = None;
     let mut sizes = LogSizes::default();
@@ -88,7 +90,9 @@ impl Witness {
     pub(super) fn encode(&self) -> Vec<u8> {
         let mut bytes = vec![record::FORMAT];
         bytes.extend(self.vote.as_ref().map(encode_vote).unwrap_or_default().encode_length_delimited_to_vec());
-        bytes.extend(self.last.map(|id| encode_log_id(&id).encode_length_delimited_to_vec()).unwrap_or_default());
+        if let Some(last) = &self.last {
+            bytes.extend(encode_log_id(last).encode_length_delimited_to_vec());
+        }
         bytes
     }
 
@@ -107,7 +111,8 @@ impl Witness {
     }
 }
 
-/// Fails if the store has less than the witness file says. `applied` is the last applied log entry.
+/// Detects lost data: fails as damaged if the database has an older vote or a shorter log than the witness file has
+/// recorded. The log counts as reaching at least to `applied`, the last applied entry.
 pub(super) fn check_witness(disk: &dyn Disk, meta: &LogMeta, applied: Option<LogId>) -> Result<(), StoreError> {
     let witness = Witness::decode(disk.dir(), &disk.witnessed()?)?;
     if let Some(voted) = witness.vote

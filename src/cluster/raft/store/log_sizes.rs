@@ -27,6 +27,7 @@ impl LogSizes {
         self.starts.drain(..self.position_of_newest(count));
     }
 
+    /// The total size of the `count` newest entries, or of all if there are fewer.
     pub(super) fn bytes_of_newest(&self, count: u64) -> u64 {
         self.starts.get(self.position_of_newest(count)).map_or(0, |start| self.total - start)
     }
@@ -36,6 +37,7 @@ impl LogSizes {
         (self.starts.len() - self.starts.partition_point(|start| self.total - start > bytes)) as u64
     }
 
+    /// The position in `starts` at which the `count` newest entries begin.
     fn position_of_newest(&self, count: u64) -> usize {
         (self.starts.len() as u64).saturating_sub(count) as usize
     }

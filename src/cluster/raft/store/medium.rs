@@ -28,7 +28,8 @@ pub(crate) struct OnDisk(pub(crate) PathBuf);
 
 impl Medium for OnDisk {
     fn open(&self) -> Result<Store, StoreError> {
-        // sled overwrites what follows a damaged place while it opens its file. So `salvage.rs` needs a copy from before.
+        // sled overwrites what follows a damaged place while it opens its file. So `salvage.rs` needs a copy from
+        // before.
         let copy = self.0.join(UNOPENED_COPY);
         if !copy.exists()
             && let Err(error) = copy_if_room(&self.0.join(DATABASE_FILE), &copy)
@@ -48,6 +49,8 @@ impl Medium for OnDisk {
     }
 }
 
+/// Copies a file through a temporary name. Fails unless the disk has room for twice its size, so that the copy cannot
+/// fill the disk.
 fn copy_if_room(from: &Path, to: &Path) -> io::Result<()> {
     let disk = rustix::fs::statvfs(from)?;
     if disk.f_bavail * disk.f_frsize < 2 * from.metadata()?.len() {

@@ -1,4 +1,5 @@
-//! The data of a member on disk: the log, the vote, the applied state and its snapshots. The only module that uses sled.
+//! The data of a member on disk: the log, the vote, the applied state and its snapshots. The only module that uses
+//! sled.
 //!
 //! Promises:
 //! - What was acknowledged survives a power cut.
@@ -72,14 +73,15 @@ pub struct Store {
 }
 
 impl Store {
-    /// Opens the store in a directory, or creates one if the directory is missing or empty. Blocks while it reads all data, which
-    /// may take a second.
+    /// Opens the store in a directory, or creates one if the directory is missing or empty. Blocks while it reads all
+    /// data, which may take a second.
     pub fn open(dir: &Path) -> Result<Self, StoreError> {
-        Self::open_within(dir, database::PATIENCE)
+        Self::open_within(dir, database::OPEN_TIMEOUT)
     }
 
-    fn open_within(dir: &Path, patience: Duration) -> Result<Self, StoreError> {
-        let disk = database::Database::open(dir, patience)?;
+    /// Like [`Store::open`], but gives up if the database makes no progress for `timeout`.
+    fn open_within(dir: &Path, timeout: Duration) -> Result<Self, StoreError> {
+        let disk = database::Database::open(dir, timeout)?;
         Self::on(Arc::new(disk), &dir.join(database::SNAPSHOTS_NAME)).map_err(|error| match error {
             // A damaged snapshot in the node's own store means that the store is damaged.
             StoreError::Snapshot { from, what } => StoreError::damaged(dir, format!("the snapshot {from}: {what}")),
@@ -93,6 +95,8 @@ impl Store {
         Self::on(Arc::new(disk.clone()), snapshots)
     }
 
+    /// Loads the store from an open disk: checks the log, and rebuilds the applied state from the newest snapshot, the
+    /// stored changes and the committed entries.
     fn on(disk: Arc<dyn Disk>, snapshots: &Path) -> Result<Self, StoreError> {
         let (meta, sizes) = log_meta::load(&*disk)?;
         let (snapshots, mut state) = Snapshots::open(snapshots)?;
@@ -112,8 +116,9 @@ impl Store {
     }
 
     /// The state machine, as openraft uses it. There must be only one at a time.
-    pub fn state_machine(&self, listener: ChangeListener) -> StateMachine {
-        let (log, applied) = (self.log.clone(), self.applied.clone());
+    pub fn state_machine(&self, listener: Arc<dyn ChangeListener>) -> StateMachine {
+        let log = self.log.clone();
+        let applied = self.applied.clone();
         StateMachine { log, applied, snapshots: self.snapshots(), shared: self.shared(), listener }
     }
 
@@ -155,7 +160,7 @@ fn catch_up(log: &LogStore, applied: &AppliedStore, state: &mut AppliedState) ->
     }
 }
 
-/// The prefix keeps these keys apart from those of the log.
+/// The database key for a value of [`Store::put_value`]. Its prefix keeps it apart from the keys of the log.
 fn value_key(name: &str) -> Vec<u8> {
     [b"kept/", name.as_bytes()].concat()
 }

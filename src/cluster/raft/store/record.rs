@@ -11,22 +11,25 @@ use crate::raft::store::{
     disk::{Disk, DiskWrite, Tree},
 };
 
-/// The format of the whole store and of snapshots. New kinds of Raft data need no other number, but a new cluster version.
+/// The format of the whole store and of snapshots. New kinds of Raft data need no other number, but a new cluster
+/// version.
 pub(super) const FORMAT: u8 = 6;
 const HEAD: usize = 1 + 4 + 4;
-/// The most bytes of content in a part. With its head a part has 4 KiB.
+/// The maximum number of bytes of content in a part. With its head a part has 4 KiB.
 pub(super) const PART: usize = 4_096 - HEAD;
 
 /// A key and its new value. None deletes the record.
 pub(super) type SealedRecord = (Vec<u8>, Option<Bytes>);
 
-/// The database key of a part. Keys of the same length keep their order, and no record can be taken for a part of another.
+/// The database key of a part. Keys of the same length keep their order, and no record can be taken for a part of
+/// another.
 pub(super) fn part_key(key: &[u8], part: u32) -> Vec<u8> {
     let length = u32::try_from(key.len()).expect("keys are short");
     [&length.to_be_bytes(), key, &part.to_be_bytes()].concat()
 }
 
-/// The checksum covers the key too, so that a value under a wrong key is found.
+/// The CRC-32 of a part's database key followed by `rest`. It covers the key so that a value under a wrong key is
+/// detected.
 pub(super) fn checksum(key: &[u8], rest: &[u8]) -> u32 {
     let mut crc = crc32fast::Hasher::new();
     crc.update(key);
@@ -87,7 +90,8 @@ pub(super) fn new_records(records: impl IntoIterator<Item = (Vec<u8>, Bytes)>) -
     changes
 }
 
-/// Writes records in one batch. Each key may occur only once.
+/// Replaces records in one atomic batch, without a sync, and deletes those whose value is `None`. Leftover parts of
+/// longer old values are deleted too. Each key may occur only once.
 pub(super) fn write(
     disk: &dyn Disk,
     tree: Tree,
@@ -124,7 +128,8 @@ pub(super) fn read_short(disk: &dyn Disk, tree: Tree, key: &[u8]) -> Result<Opti
     Ok((parts == 1).then(|| Bytes::copy_from_slice(content)))
 }
 
-/// The last key between two keys, both included. Reads no values, because a record that is being deleted may lack some parts.
+/// The last key between two keys, both included. Reads no values, because a record that is being deleted may lack some
+/// parts.
 pub(super) fn last_key(disk: &dyn Disk, tree: Tree, from: &[u8], to: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
     let mut last = None;
     disk.scan(tree, &part_key(from, 0), Some(&part_key(to, 1)), &mut |key, _| {
@@ -136,7 +141,8 @@ pub(super) fn last_key(disk: &dyn Disk, tree: Tree, from: &[u8], to: &[u8]) -> R
     Ok(last)
 }
 
-/// Visits the records from key `from` on. Stops at `before` if that is given. All keys in the range must have the same length.
+/// Visits the records from key `from` on. Stops at `before` if that is given. All keys in the range must have the same
+/// length.
 pub(super) fn for_each(
     disk: &dyn Disk,
     tree: Tree,
@@ -144,7 +150,9 @@ pub(super) fn for_each(
     before: Option<&[u8]>,
     visit: &mut dyn FnMut(&[u8], Bytes) -> ControlFlow<()>,
 ) -> Result<(), StoreError> {
-    let (mut value, mut have, mut all) = (BytesMut::new(), 0u32, 0u32);
+    let mut value = BytesMut::new();
+    let mut have = 0u32;
+    let mut all = 0u32;
     let mut failed = None;
     let before = before.map(|key| part_key(key, 0));
     disk.scan(tree, &part_key(from, 0), before.as_deref(), &mut |key, sealed| {
@@ -161,7 +169,8 @@ pub(super) fn for_each(
             return ControlFlow::Break(());
         }
         value.extend_from_slice(content);
-        (have, all) = (have + 1, parts);
+        have += 1;
+        all = parts;
         if have < all {
             return ControlFlow::Continue(());
         }
@@ -175,19 +184,20 @@ pub(super) fn for_each(
     }
 }
 
-/// Deletes records from key `from` on, up to `before` if that is given, and about `most` parts. Returns whether there were any.
+/// Deletes whole records from key `from` on, and below `before` if that is given. Stops after about `max_parts` parts.
+/// Returns true if it deleted any; call it again until false to delete all.
 pub(super) fn remove(
     disk: &dyn Disk,
     tree: Tree,
     from: &[u8],
     before: Option<&[u8]>,
-    most: usize,
+    max_parts: usize,
 ) -> Result<bool, StoreError> {
     let mut changes = Vec::new();
     let before = before.map(|key| part_key(key, 0));
     disk.scan(tree, &part_key(from, 0), before.as_deref(), &mut |key, _| {
         // Never delete only some parts of a record.
-        if changes.len() >= most && key.ends_with(&[0; 4]) {
+        if changes.len() >= max_parts && key.ends_with(&[0; 4]) {
             return ControlFlow::Break(());
         }
         changes.push((key.to_vec(), None));

@@ -1,7 +1,7 @@
 //! Log entries on disk: entries that are appended together are stored in *runs*, one record for each run.
 //!
-//! Writing a record costs the database about the same whatever its length, so a run is much cheaper than its entries one by one.
-//! The key of a run is the index of its first entry. After a crash a run is there completely or not at all.
+//! Writing a record costs the database about the same whatever its length, so a run is much cheaper than its entries
+//! one by one. The key of a run is the index of its first entry. After a crash a run is there completely or not at all.
 
 use std::ops::ControlFlow;
 
@@ -19,11 +19,11 @@ use crate::raft::{
     types::Entry,
 };
 
-/// The most entries in a run. So the run that contains an entry begins at most this far before it.
+/// The maximum number of entries in a run. So the run that contains an entry begins at most this far before it.
 const RUN_ENTRIES: u64 = 32;
-/// The most runs that are deleted at once. Deleting many would delay raft.
+/// The maximum number of runs that are deleted at once. Deleting many would delay raft.
 const DELETED_AT_ONCE: usize = 64;
-/// The most bytes that an entry takes in a run besides itself, for its tag and its length.
+/// The maximum number of bytes that an entry takes in a run besides itself, for its tag and its length.
 const OVERHEAD: usize = 4;
 
 /// A run that is being filled.
@@ -38,10 +38,12 @@ impl EntryRun {
         Self { first, bytes: 0, entries: Vec::new() }
     }
 
+    /// Whether an entry of `bytes` bytes still fits into this run. An empty run takes an entry of any size.
     fn has_room(&self, bytes: usize) -> bool {
         self.entries.is_empty() || (self.entries.len() < RUN_ENTRIES as usize && self.bytes + bytes <= record::PART)
     }
 
+    /// The database writes that store this run as one record.
     fn changes(self) -> Vec<DiskWrite> {
         record::new_records([(key(self.first), proto::Run { entries: self.entries }.encode_to_vec().into())])
     }
@@ -51,11 +53,12 @@ fn key(index: u64) -> Vec<u8> {
     index.to_be_bytes().to_vec()
 }
 
-/// Appends entries to the log. Each run is a write of its own: large batches are slow, and an append that was not acknowledged
-/// may be lost in part. Returns the size of each entry.
+/// Appends entries to the log. Each run is a write of its own: large batches are slow, and an append that was not
+/// acknowledged may be lost in part. Returns the size of each entry.
 pub(super) fn append(disk: &dyn Disk, entries: &[Entry]) -> Result<Vec<usize>, StoreError> {
     let Some(first) = entries.first() else { return Ok(Vec::new()) };
-    let (mut run, mut sizes) = (EntryRun::begin(first.log_id.index), Vec::with_capacity(entries.len()));
+    let mut run = EntryRun::begin(first.log_id.index);
+    let mut sizes = Vec::with_capacity(entries.len());
     for entry in entries {
         let encoded = encode_entry(entry);
         let bytes = encoded.encoded_len() + OVERHEAD;
@@ -96,7 +99,8 @@ pub(super) fn for_each(
         }
         ControlFlow::Continue(())
     };
-    let (mut ended, first) = (Ok(()), run_containing(disk, from)?.map_or_else(|| key(from), |(name, _)| name));
+    let mut ended = Ok(());
+    let first = run_containing(disk, from)?.map_or_else(|| key(from), |(name, _)| name);
     record::for_each(disk, Tree::Log, &first, Some(&key(before)), &mut |name, value| {
         let visited = match decode_run(disk, name, value) {
             Ok(run) => visit_run(run),
@@ -107,7 +111,8 @@ pub(super) fn for_each(
     ended
 }
 
-/// Deletes the entries from index `from` on. `known` is the end of the log. Deletes from the end, so that there is never a gap.
+/// Deletes the entries from index `from` on. `known` is the end of the log. Deletes from the end, so that there is
+/// never a gap.
 pub(super) fn truncate(disk: &dyn Disk, from: u64, known: u64) -> Result<(), StoreError> {
     let mut to = known;
     while to > from {
@@ -120,14 +125,15 @@ pub(super) fn truncate(disk: &dyn Disk, from: u64, known: u64) -> Result<(), Sto
     record::write(disk, Tree::Log, [(name, Some(run.encode_to_vec().into()))])
 }
 
-/// Deletes some runs that have no entry from index `before` on. Returns whether there were any.
+/// Deletes up to about [`DELETED_AT_ONCE`] records whose entries are all below index `before`. Returns true if it
+/// deleted any; call it again until false to delete all.
 pub(super) fn purge(disk: &dyn Disk, before: u64) -> Result<bool, StoreError> {
     let end = run_containing(disk, before)?.map_or_else(|| key(before), |(name, _)| name);
     record::remove(disk, Tree::Log, &key(0), Some(&end), DELETED_AT_ONCE)
 }
 
-/// The run that contains the entry with this index, if it begins before that entry. Does not read purged runs, because some of
-/// their parts may be deleted already.
+/// The run that contains the entry with this index, if it begins before that entry. Does not read purged runs, because
+/// some of their parts may be deleted already.
 fn run_containing(disk: &dyn Disk, index: u64) -> Result<Option<(Vec<u8>, proto::Run)>, StoreError> {
     let Some(before) = index.checked_sub(1) else { return Ok(None) };
     let earliest = key(index.saturating_sub(RUN_ENTRIES - 1));
@@ -147,14 +153,16 @@ fn decode_run(disk: &dyn Disk, name: &[u8], value: Bytes) -> Result<Vec<(usize, 
     let numbered = |(offset, entry): (usize, proto::Entry)| {
         let bytes = entry.encoded_len() + OVERHEAD;
         let entry = decode_entry(entry).map_err(|error| damaged(error.to_string()))?;
-        match entry.log_id.index.checked_sub(first) == Some(offset as u64) {
-            true => Ok((bytes, entry)),
-            false => Err(damaged(format!("the entry {offset} after it has the index {}", entry.log_id.index))),
+        if entry.log_id.index.checked_sub(first) == Some(offset as u64) {
+            Ok((bytes, entry))
+        } else {
+            Err(damaged(format!("the entry {offset} after it has the index {}", entry.log_id.index)))
         }
     };
     run.entries.into_iter().enumerate().map(numbered).collect()
 }
 
+/// Decodes the key of a run into the log index of its first entry.
 fn index_of(disk: &dyn Disk, name: &[u8]) -> Result<u64, StoreError> {
     let index = name.try_into().map(u64::from_be_bytes);
     index.map_err(|_| StoreError::damaged(disk.dir(), "a key in the log is not an index"))

@@ -1,8 +1,8 @@
 //! Reads what is left in a damaged store, for `roster cluster recover`. It changes nothing.
 //!
-//! It starts from the newest snapshot that is intact, and applies each later log entry that is intact. sled gives up at the first
-//! damaged place, so this module searches sled's file for the parts of records (`record.rs`) instead. Their own checksums decide
-//! what is used.
+//! It starts from the newest snapshot that is intact, and applies each later log entry that is intact. sled gives up at
+//! the first damaged place, so this module searches sled's file for the parts of records (`record.rs`) instead. Their
+//! own checksums decide what is used.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -34,7 +34,7 @@ use crate::raft::{
 pub(super) const DATABASE_FILE: &str = "db/db";
 pub(super) const UNOPENED_COPY: &str = "db-unopened";
 /// No log entry has more parts.
-const MOST_PARTS: u32 = 1 << 14;
+const MAX_PARTS: u32 = 1 << 14;
 
 /// What could be read.
 #[derive(Default)]
@@ -59,7 +59,9 @@ impl SalvagedState {
     }
 }
 
-/// Reads the store in `dir`. Fails if a file of the database exists but cannot be opened.
+/// Rebuilds the state of the damaged store in `dir` from its newest intact snapshot and all intact later log entries,
+/// and lists the lost entries. Changes no file. Fails if a database file cannot be opened, or an entry is from a newer
+/// release.
 pub(crate) fn salvage(dir: &Path) -> io::Result<SalvagedState> {
     let folder = dir.join(SNAPSHOTS_NAME);
     let names = snapshots::names(&folder).unwrap_or_default();
@@ -95,7 +97,8 @@ pub(crate) fn salvage(dir: &Path) -> io::Result<SalvagedState> {
 /// Appends the content of a file, with zeros for bad sectors.
 fn append_readable(path: &Path, bytes: &mut Vec<u8>) -> io::Result<()> {
     const SECTOR: usize = 4_096;
-    let (file, start) = (File::open(path)?, bytes.len());
+    let file = File::open(path)?;
+    let start = bytes.len();
     bytes.resize(start + file.metadata()?.len() as usize, 0);
     for (number, sector) in bytes[start..].chunks_mut(SECTOR).enumerate() {
         if file.read_exact_at(sector, (number * SECTOR) as u64).is_err() {
@@ -115,17 +118,19 @@ struct PartCandidate<'a> {
 }
 
 impl<'a> PartCandidate<'a> {
+    /// Splits a value into the fields of a part, without verifying the checksum. `None` if it cannot be a part.
     fn parse(value: &'a [u8]) -> Option<Self> {
         let (checksum, covered) = value.get(1..)?.split_first_chunk()?;
         let parts = u32::from_be_bytes(*covered.first_chunk()?);
-        (1..=MOST_PARTS).contains(&parts).then_some(Self { checksum: u32::from_be_bytes(*checksum), parts, covered })
+        (1..=MAX_PARTS).contains(&parts).then_some(Self { checksum: u32::from_be_bytes(*checksum), parts, covered })
     }
 
     fn content(self) -> &'a [u8] {
         &self.covered[4..]
     }
 
-    /// If this is the intact first part of a run: the index of its first entry, and the bytes of the run up to the end of that entry.
+    /// If this is the intact first part of a record of log entries: the log index of its first entry, and the offset in
+    /// the record at which that entry ends.
     fn as_first(self) -> Option<(u64, usize)> {
         // A run begins with an entry, and that with its id. Both are the first field of their message.
         let mut entry = self.content().strip_prefix(b"\x0a")?;
@@ -134,8 +139,9 @@ impl<'a> PartCandidate<'a> {
         (checksum(&log_key(index, 0), self.covered) == self.checksum).then_some((index, length))
     }
 
-    /// sled does not store whole keys beside the values. But CRC-32 is linear: of an intact part, this depends only on its key and
-    /// its length. So the part for a key can be looked up.
+    /// The stored checksum XOR the checksum under a fixed key. CRC-32 is linear, so for an intact part the result
+    /// depends only on its real key and its length. That finds the part for a key, although sled does not store whole
+    /// keys beside the values.
     fn key_residue(self) -> u32 {
         self.checksum ^ checksum(&log_key(0, 0), self.covered)
     }
@@ -151,7 +157,8 @@ fn expected_residue(key: &[u8], length: usize) -> u32 {
     checksum(key, &any) ^ checksum(&log_key(0, 0), &any)
 }
 
-/// sled 0.34 writes the length of a value before it, in one, two or three bytes.
+/// Finds all byte ranges in sled's file that may be parts of records. Each begins with the format byte, and sled 0.34
+/// writes its length before it, in one, two or three bytes.
 fn candidates(file: &[u8]) -> impl Iterator<Item = PartCandidate<'_>> {
     (3..file.len()).filter(|at| file[*at] == FORMAT).flat_map(move |at| {
         let [first, second, third] = [3, 2, 1].map(|back| usize::from(file[at - back]));

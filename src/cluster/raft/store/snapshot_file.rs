@@ -1,7 +1,8 @@
-//! The format of a snapshot file. Followers receive it, backups have it, and each node keeps its newest snapshots in it.
+//! The format of a snapshot file. Followers receive it, backups have it, and each node keeps its newest snapshots in
+//! it.
 //!
-//! A byte for the format, a `SnapshotFile` message, compressed blocks with the `Pair` messages that it announces, and the CRC-32 of all
-//! that (big endian). Each message and each block follows its length.
+//! A byte for the format, a `SnapshotFile` message, compressed blocks with the `Pair` messages that it announces, and
+//! the CRC-32 of all that (big endian). Each message and each block follows its length.
 
 use std::io::{self, Read, Write};
 
@@ -20,7 +21,7 @@ use crate::raft::{
     types::SnapshotMeta,
 };
 
-/// The most bytes of one message or block. A damaged length is found before so much memory is allocated.
+/// The maximum number of bytes of one message or block. A damaged length is found before so much memory is allocated.
 const LONGEST: usize = 64 << 20;
 /// A block is full with so many bytes of pairs.
 const BLOCK_BYTES: usize = 1 << 16;
@@ -30,10 +31,12 @@ pub fn write(out: &mut impl Write, state: &State, meta: &SnapshotMeta) -> io::Re
     // The checksum is computed behind the buffer, because that is faster for many short writes.
     let mut out = io::BufWriter::with_capacity(1 << 16, ChecksumWriter { inner: out, crc: crc32fast::Hasher::new() });
     out.write_all(&[FORMAT])?;
-    let (meta, version) = (Some(encode_meta(meta)), state.version().0);
+    let meta = Some(encode_meta(meta));
+    let version = state.version().0;
     let head = proto::SnapshotFile { meta, hash: state.hash(), pairs: state.len() as u64, version };
     out.write_all(&head.encode_length_delimited_to_vec())?;
-    let (mut pairs, mut block) = (state.pairs().peekable(), Vec::new());
+    let mut pairs = state.pairs().peekable();
+    let mut block = Vec::new();
     while let Some((key, value)) = pairs.next() {
         proto::Pair { key, value }.encode_length_delimited(&mut block)?;
         if block.len() >= BLOCK_BYTES || pairs.peek().is_none() {
@@ -64,7 +67,8 @@ pub(crate) fn read(from: &str, input: impl Read, size: u64) -> Result<(State, Sn
     BinaryTooOld::check(ClusterVersion(head.version), ClusterVersion::NEWEST)
         .map_err(|old| refused(old.to_string()))?;
     let meta = decode_meta(head.meta).map_err(|error| refused(error.to_string()))?;
-    let (mut state, mut block) = (State::default(), Bytes::new());
+    let mut state = State::default();
+    let mut block = Bytes::new();
     for _ in 0..head.pairs {
         if block.is_empty() {
             let pairs = decompress(&input.frame().map_err(refused)?, LONGEST);
@@ -116,6 +120,7 @@ struct FrameReader<T> {
 }
 
 impl<T: Read> FrameReader<T> {
+    /// Fills `bytes` from the snapshot, and adds them to the running checksum.
     fn take(&mut self, bytes: &mut [u8]) -> Result<(), String> {
         self.left = self.left.checked_sub(bytes.len() as u64).ok_or("it is cut off")?;
         self.input.read_exact(bytes).map_err(|error| format!("it cannot be read: {error}"))?;
@@ -129,7 +134,8 @@ impl<T: Read> FrameReader<T> {
         Ok(byte[0])
     }
 
-    /// A message or a block.
+    /// Reads one message or block, which follows its length as a varint. Refuses an implausible length before
+    /// allocating.
     fn frame(&mut self) -> Result<Vec<u8>, String> {
         let mut length = 0u64;
         for shift in (0..35).step_by(7) {
@@ -147,6 +153,7 @@ impl<T: Read> FrameReader<T> {
         Ok(bytes)
     }
 
+    /// Checks that all content was read, and that the checksum at the end matches it.
     fn finish(mut self) -> Result<(), String> {
         if self.left != 0 {
             return Err(format!("there are {} bytes too many", self.left));

@@ -31,7 +31,7 @@ use crate::raft::{
 const KEPT: usize = 2;
 const SUFFIX: &str = ".snapshot";
 const RECEIVING: &str = "receiving";
-/// The most bytes of a snapshot from another node, so that an endless one cannot fill the disk.
+/// The maximum number of bytes of a snapshot from another node, so that an endless one cannot fill the disk.
 const LONGEST: u64 = 4 << 30;
 
 /// An open snapshot file. It stays readable even when the file is deleted.
@@ -53,10 +53,10 @@ impl SnapshotData {
         self.size
     }
 
-    /// Reads up to `most` bytes from an offset on. Empty at the end. May block on the disk.
-    pub(crate) fn read_at(&self, offset: u64, most: usize) -> io::Result<Bytes> {
+    /// Reads up to `max_bytes` bytes from an offset on. Empty at the end. May block on the disk.
+    pub(crate) fn read_at(&self, offset: u64, max_bytes: usize) -> io::Result<Bytes> {
         let left = usize::try_from(self.size.saturating_sub(offset)).unwrap_or(usize::MAX);
-        let mut bytes = vec![0; left.min(most)];
+        let mut bytes = vec![0; left.min(max_bytes)];
         self.file.read_exact_at(&mut bytes, offset)?;
         Ok(bytes.into())
     }
@@ -126,7 +126,8 @@ struct SnapshotsInner {
 }
 
 impl Snapshots {
-    /// Opens the directory and reads the newest snapshot. Returns an empty state if there is none.
+    /// Opens or creates the directory, deletes unfinished files, and loads the newest snapshot. The state is empty if
+    /// there is none. A damaged newest snapshot is an error; older ones are not tried.
     pub(super) fn open(dir: &Path) -> Result<(Self, AppliedState), StoreError> {
         let failed = |cause| StoreError::io(dir, cause);
         fs::create_dir_all(dir).map_err(failed)?;
@@ -138,14 +139,17 @@ impl Snapshots {
                 fs::remove_file(&path).map_err(failed)?;
             }
         }
-        let (mut newest, mut applied) = (None, AppliedState::default());
+        let mut newest = None;
+        let mut applied = AppliedState::default();
         if let Some(name) = names(dir).map_err(failed)?.last() {
             let data = SnapshotData::open(&dir.join(name)).map_err(failed)?;
             let (state, meta) = data.load(&dir.join(name).display().to_string())?;
             newest = Some((meta.clone(), data));
             applied = AppliedState { state, meta };
         }
-        let (newest, writing, received) = (Mutex::new(newest), Arc::default(), AtomicU64::new(0));
+        let newest = Mutex::new(newest);
+        let writing = Arc::default();
+        let received = AtomicU64::new(0);
         let inner = SnapshotsInner { dir: dir.to_owned(), newest, writing, received };
         Ok((Self { inner: Arc::new(inner) }, applied))
     }
@@ -157,7 +161,8 @@ impl Snapshots {
 
     /// Writes a snapshot unless there is one that is as new. Returns the newest one, which is durable.
     pub(crate) async fn write(&self, state: State, meta: SnapshotMeta) -> io::Result<(SnapshotMeta, SnapshotData)> {
-        let (snapshots, turn) = (self.clone(), self.inner.writing.clone().lock_owned().await);
+        let snapshots = self.clone();
+        let turn = self.inner.writing.clone().lock_owned().await;
         let written = off_thread(move || {
             // Keep the lock until the file is written, even if the caller is gone.
             let _turn = turn;
@@ -166,11 +171,14 @@ impl Snapshots {
         Ok(written.await??)
     }
 
+    /// The blocking part of [`Snapshots::write`]: writes the file unless a snapshot is as new, and deletes old
+    /// snapshots.
     fn write_now(&self, state: &State, meta: &SnapshotMeta) -> Result<(SnapshotMeta, SnapshotData), StoreError> {
         if let Some(known) = self.newest().filter(|(known, _)| known.last_log_id >= meta.last_log_id) {
             return Ok(known);
         }
-        let (dir, name) = (&self.inner.dir, name(meta.last_log_id));
+        let dir = &self.inner.dir;
+        let name = name(meta.last_log_id);
         files::replace(dir, &name, |file| snapshot_file::write(file, state, meta))?;
         let path = dir.join(&name);
         let data = SnapshotData::open(&path).map_err(|cause| StoreError::io(&path, cause))?;
@@ -183,7 +191,8 @@ impl Snapshots {
         Ok((meta.clone(), data))
     }
 
-    /// Creates a file for a snapshot from another node. May block on the disk.
+    /// Creates a temporary file for a snapshot from another node. It is unlinked at once, so a crash leaves nothing
+    /// behind. May block on the disk.
     pub fn receive(&self) -> Result<IncomingSnapshot, StoreError> {
         let number = self.inner.received.fetch_add(1, Ordering::Relaxed);
         let path = self.inner.dir.join(format!("{RECEIVING}-{number}"));
@@ -197,6 +206,7 @@ impl Snapshots {
     }
 }
 
+/// The file name of the snapshot that ends with the entry `last`. Names sort by log index.
 fn name(last: Option<LogId>) -> String {
     let (index, term, node) = last.map_or((0, 0, 0), |last| (last.index, last.leader_id.term, last.leader_id.node_id));
     format!("{index:016x}-{term:016x}-{node:016x}{SUFFIX}")

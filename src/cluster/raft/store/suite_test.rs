@@ -297,7 +297,7 @@ async fn a_received_snapshot_replaces_the_whole_state() {
     // The number of changes so far, and the thread of the last ones.
     let shown = Arc::new(Mutex::new((0, thread::current().id())));
     let seen = shown.clone();
-    let mut follower = store.state_machine(Arc::new(move |changes| {
+    let mut follower = store.state_machine(Arc::new(move |changes: Vec<_>| {
         let mut seen = seen.lock();
         *seen = (seen.0 + changes.len(), thread::current().id());
     }));

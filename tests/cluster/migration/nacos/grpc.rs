@@ -26,15 +26,19 @@ type Answer = Result<Value, (u16, &'static str)>;
 
 #[derive(Clone)]
 struct Socket {
+    member: u16,
     id: String,
     state: Shared,
 }
 
-pub(super) async fn serve(listener: TcpListener, state: Shared) {
+pub(super) async fn serve(listener: TcpListener, member: u16, state: Shared) {
     while let Ok((stream, from)) = listener.accept().await {
         stream.set_nodelay(true).expect("a socket");
-        let socket =
-            Socket { id: format!("{}_127.0.0.1_{}", state.lock().requests.len(), from.port()), state: state.clone() };
+        let socket = Socket {
+            member,
+            id: format!("{}_127.0.0.1_{}", state.lock().requests.len(), from.port()),
+            state: state.clone(),
+        };
         let routes = Routes::new(RequestServer::new(socket.clone())).add_service(BiRequestStreamServer::new(socket));
         let serving = hyper::server::conn::http2::Builder::new(TokioExecutor::new())
             .serve_connection(TokioIo::new(stream), TowerToHyperService::new(routes));
@@ -50,18 +54,21 @@ impl BiRequestStream for Socket {
         &self,
         request: Request<Streaming<Payload>>,
     ) -> Result<Response<Self::requestBiStreamStream>, Status> {
-        let (Self { id, state }, mut incoming, (pushes, outgoing)) =
+        let (Self { member, id, state }, mut incoming, (pushes, outgoing)) =
             (self.clone(), request.into_inner(), mpsc::channel(4_096));
         tokio::spawn(async move {
             while let Ok(Some((kind, body))) = incoming.message().await.map(|message| message.map(open)) {
                 if kind == "ConnectionSetupRequest" {
                     let (setup, pushes) = (serde_json::from_slice(&body).expect("JSON"), pushes.clone());
-                    let connection = Connection { setup, pushes, services: BTreeSet::new(), configs: BTreeSet::new() };
+                    let connection =
+                        Connection { member, setup, pushes, services: BTreeSet::new(), configs: BTreeSet::new() };
                     state.lock().connections.insert(id.clone(), connection);
                 }
             }
             let mut state = state.lock();
-            state.connections.remove(&id);
+            if state.connections.remove(&id).is_none() {
+                return;
+            }
             state.services.values_mut().for_each(|service| service.is_changed |= service.owners.remove(&id).is_some());
             state.refresh();
         });
@@ -118,6 +125,10 @@ impl State {
                 return Ok(json!({"serviceInfo": self.service_info(&service)}));
             }
             "ServiceQueryRequest" => return Ok(json!({"serviceInfo": self.service_info(&service)})),
+            // The MD5 of `trial`, the content of all gray releases by tag.
+            "ConfigQueryRequest" if body["tag"].is_string() => {
+                return Ok(json!({"md5": "58723627fcebc230ab0d53ddf5f16e34"}));
+            }
             "ConfigQueryRequest" => return self.cached_configs.get(&config(body)).cloned().ok_or((300, NO_CONFIG)),
             "ConfigBatchListenRequest" => {
                 for one in body["configListenContexts"].as_array().expect("a list") {

@@ -53,19 +53,19 @@ fn servlet_error(status: u16, message: &str) -> (u16, String) {
     (status, json!({"timestamp": "2026-11-21T09:29:06.881+00:00", "status": status, "message": message}).to_string())
 }
 
-pub(super) async fn serve(listener: TcpListener, state: Shared) {
+pub(super) async fn serve(listener: TcpListener, member: u16, state: Shared) {
     while let Ok((stream, _)) = listener.accept().await {
         let state = state.clone();
-        let service = service_fn(move |request| respond(state.clone(), request));
+        let service = service_fn(move |request| respond(state.clone(), member, request));
         tokio::spawn(hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(stream), service));
     }
 }
 
-async fn respond(state: Shared, request: Request<Incoming>) -> hyper::Result<Response<String>> {
+async fn respond(state: Shared, member: u16, request: Request<Incoming>) -> hyper::Result<Response<String>> {
     let (head, body) = request.into_parts();
     let form = [head.uri.query().unwrap_or_default().as_bytes(), b"&", &body.collect().await?.to_bytes()].concat();
     let (params, path) = (Params(form_urlencoded::parse(&form).into_owned().collect()), head.uri.path());
-    let (status, body) = match state.lock().admit(&head, &params) {
+    let (status, body) = match state.lock().admit(member, &head, &params) {
         Ok(data) if path.contains("/v1/") || path.contains("/v2/core/") => (200, data.to_string()),
         Ok(data) => (200, json!({"code": 0, "message": "success", "data": data}).to_string()),
         Err(other) => other,
@@ -74,13 +74,17 @@ async fn respond(state: Shared, request: Request<Incoming>) -> hyper::Result<Res
 }
 
 impl State {
-    fn admit(&mut self, head: &Parts, params: &Params) -> Answer {
+    fn admit(&mut self, member: u16, head: &Parts, params: &Params) -> Answer {
         if let Some((status, body)) = self.receive(&head.uri.to_string()) {
             return Err((status, body.into()));
         }
         let path = head.uri.path().strip_prefix("/nacos").ok_or((404, "<html>Not Found</html>".to_owned()))?;
         let is_admin = head.headers.get("authorization").is_some_and(|token| *token == format!("Bearer {TOKEN}nacos"));
         match path {
+            _ if !self.members[&member] => Err((502, "Bad Gateway".into())),
+            _ if self.version.ends_with("SNAPSHOT") && path.starts_with("/v2/ns/") => {
+                Err(servlet_error(404, "Not Found"))
+            }
             "/v1/auth/login" if head.method == Method::POST => match params.get("password") {
                 PASSWORD => Ok(json!({"accessToken": format!("{TOKEN}{}", params.get("username")), "tokenTtl": 18000})),
                 _ if self.is_v3() => {
@@ -93,7 +97,10 @@ impl State {
             "/v1/console/server/state" | "/v3/admin/core/state" => Ok(json!({"version": self.version})),
             _ if !is_admin && path != "/v1/console/namespaces" => Err(servlet_error(403, "authorization failed!")),
             _ if path.contains("/cs/") => self.about_configs(&head.method, path, params),
-            _ if head.method == Method::GET => self.get(path, params),
+            _ if head.method == Method::GET => self.get(member, path, params).map_err(|(status, body)| {
+                // Up to 2.2.3, what does not exist is a server error.
+                (if status == 404 && self.version < "2.3" { 500 } else { status }, body)
+            }),
             _ => self.refuse(path),
         }
     }
@@ -103,7 +110,7 @@ impl State {
         Err(servlet_error(501, "no such api"))
     }
 
-    fn get(&mut self, path: &str, params: &Params) -> Answer {
+    fn get(&mut self, member: u16, path: &str, params: &Params) -> Answer {
         let accounts = |kind: usize| params.required("search").and_then(|_| params.page(self.accounts[kind].clone()));
         let namespaces = |default| -> Value {
             let all = std::iter::once(default).chain(self.namespaces.iter().copied());
@@ -111,19 +118,28 @@ impl State {
                 .collect()
         };
         let owners = self.services.values().flat_map(|service| service.owners.keys());
-        let clients: BTreeSet<_> = owners.chain(self.connections.keys()).map(String::as_str).collect();
+        let naming = self.connections.iter().filter(|(_, one)| one.setup["labels"]["module"] != "config");
+        let describe = |port| json!({"address": format!("127.0.0.1:{port}"), "state": if self.members[port] { "UP" } else { "DOWN" }});
+        let wrapped =
+            |data: Value| Ok(if self.is_v3() { data } else { json!({"code": 200, "message": null, "data": data}) });
+        let clients: BTreeSet<_> = owners.chain(naming.map(|(id, _)| id)).map(String::as_str).collect();
         match path {
             "/v1/auth/users" | "/v3/auth/user/list" => accounts(0),
             "/v1/auth/roles" | "/v3/auth/role/list" => accounts(1),
             "/v1/auth/permissions" | "/v3/auth/permission/list" => accounts(2),
             "/v1/console/namespaces" => Ok(json!({"code": 200, "message": null, "data": namespaces("")})),
             "/v3/admin/core/namespace/list" => Ok(namespaces("public")),
+            "/v1/core/cluster/nodes" | "/v3/admin/core/cluster/node/list" => {
+                wrapped(self.members.keys().map(describe).collect())
+            }
+            "/v1/core/cluster/self" | "/v3/admin/core/cluster/node/self" => wrapped(describe(&member)),
             "/v1/ns/service/names" => {
                 let mut all = BTreeMap::<_, Vec<_>>::new();
                 self.services
                     .keys()
                     .for_each(|[id, group, name]| all.entry(id).or_default().push(format!("{group}@@{name}")));
-                Ok(json!({"META-INF/services": all, "count": self.services.len()}))
+                let name = if self.version < "2.2" { "services" } else { "META-INF/services" };
+                Ok(json!({name: all, "count": self.services.len()}))
             }
             "/v1/ns/catalog/services" | "/v3/admin/ns/service/list" => self.list_services(params),
             "/v1/ns/catalog/service" | "/v2/ns/service" | "/v3/admin/ns/service" => {
@@ -142,7 +158,12 @@ impl State {
             "/v2/core/loader/current" | "/v3/admin/core/loader/current" => {
                 let about =
                     |setup: &Value| json!({"metaInfo": {"version": setup["clientVersion"], "labels": setup["labels"]}});
-                Ok(self.connections.iter().map(|(id, one)| (id.clone(), about(&one.setup))).collect())
+                Ok(self
+                    .connections
+                    .iter()
+                    .filter(|(_, one)| one.member == member)
+                    .map(|(id, one)| (id.clone(), about(&one.setup)))
+                    .collect())
             }
             _ => self.refuse(path),
         }
@@ -251,6 +272,7 @@ impl State {
                 let own = self.history.iter().rev().filter(|(of, _)| *of == key);
                 let mut own: Vec<_> = own.map(|(_, entry)| entry.clone()).collect();
                 own.iter_mut().for_each(|entry| entry["content"] = Value::Null);
+                own.iter_mut().filter(|_| self.is_v3()).for_each(|entry| entry["grayName"] = Value::Null);
                 params.page(own)
             }
             ("/v1/cs/history" | "/v3/admin/cs/history", "nid") => {

@@ -1,4 +1,5 @@
-//! A scripted Nacos, with the answers and the oddities that were measured on 2.5.1 and 3.0.3. It shares no logic with Roster.
+//! A scripted Nacos, with the answers and the oddities that were measured on 2.0.4, 2.2.3, 2.5.1 and 3.0.3.
+//! It shares no logic with Roster.
 //!
 //! Tests change its data directly, as its clients and operators would. A call that it does not know fails the test.
 
@@ -87,6 +88,8 @@ impl Service {
 }
 
 struct Connection {
+    /// The main port of its member.
+    member: u16,
     setup: Value,
     pushes: mpsc::Sender<Result<Payload, tonic::Status>>,
     services: BTreeSet<Key>,
@@ -114,6 +117,8 @@ pub struct State {
     /// Whether gRPC needs a token. HTTP always does.
     pub clients_log_in: bool,
     pub is_starting: bool,
+    /// The main ports of the members, and whether each runs.
+    pub members: BTreeMap<u16, bool>,
     pub namespaces: Vec<&'static str>,
     /// Users, roles and permissions.
     pub accounts: [Vec<Value>; 3],
@@ -208,7 +213,7 @@ impl State {
         let (key, before) = (key(name, ""), self.config(name));
         if more["betaIps"].is_string() {
             self.betas.insert(key.clone(), json!({"content": content, "betaIps": more["betaIps"]}));
-            self.record(&key, "I", &json!({"content": content, "publishType": "gray"}));
+            self.record(&key, "I", &json!({"content": content, "publishType": "gray", "grayName": "beta"}));
             return self.notify(&key);
         }
         let kept =
@@ -225,6 +230,40 @@ impl State {
         }
     }
 
+    /// Starts or stops a gray release by tag. Only the history shows it.
+    pub fn set_tag(&mut self, name: &str, tag: &str, runs: bool) {
+        let entry = json!({"content": "trial", "publishType": "gray", "grayName": format!("tag_{tag}")});
+        self.record(&key(name, ""), if runs { "I" } else { "D" }, &entry);
+        self.notify(&key(name, ""));
+    }
+
+    /// Connects a client that uses only configs to a member, or disconnects it.
+    pub fn set_config_client(&mut self, member: Option<u16>) {
+        self.connections.remove("config-client");
+        if let Some(member) = member {
+            let setup = json!({"clientVersion": "Nacos-Java-Client:v2.5.1", "labels": {"module": "config"}});
+            let (services, configs) = Default::default();
+            self.connections.insert(
+                "config-client".into(),
+                Connection { member, setup, pushes: mpsc::channel(1).0, services, configs },
+            );
+        }
+    }
+
+    /// Ends a member. The others keep what its connections have registered, until [`State::expire_clients`].
+    pub fn end_member(&mut self, member: u16) {
+        self.members.insert(member, false);
+        self.connections.retain(|_, connection| connection.member != member);
+    }
+
+    /// What happens three minutes after the end of a member.
+    pub fn expire_clients(&mut self) {
+        for service in self.services.values_mut() {
+            service.owners.retain(|id, _| id.contains('#') || self.connections.contains_key(id));
+            service.is_changed = true;
+        }
+    }
+
     /// The beta stays.
     pub fn remove(&mut self, name: &str) {
         if let Some((key, before)) = self.configs.remove_entry(&key(name, "")) {
@@ -237,7 +276,7 @@ impl State {
         let (id, more) = (self.history.len(), json!({"type": config["type"], "c_desc": config["desc"]}));
         let mut entry = json!({"id": id.to_string(), "content": config["content"], "opType": format!("{operation:10}"),
             "publishType": config["publishType"].as_str().unwrap_or("formal"), "extInfo": more.to_string(),
-            "srcIp": "127.0.0.1", "srcUser": "editor"});
+            "srcIp": "127.0.0.1", "srcUser": "editor", "grayName": config["grayName"]});
         match self.is_v3() {
             true => entry["modifyTime"] = (1_798_161_805_000 + id).into(),
             false => entry["lastModifiedTime"] = format!("2026-12-25T01:23:25.{id:03}+00:00").into(),
@@ -291,24 +330,33 @@ impl State {
 pub struct ScriptedNacos {
     pub port: u16,
     state: Shared,
-    _tasks: JoinSet<()>,
+    tasks: JoinSet<()>,
 }
 
 impl ScriptedNacos {
     pub async fn start(version: &'static str) -> Self {
-        let port = free_ports(1).expect("a free port")[0];
         let state = Arc::new(Mutex::new(State { version, clients_log_in: true, ..State::default() }));
-        let listen = async |port| TcpListener::bind(("127.0.0.1", port)).await.expect("listens");
+
         let (mut tasks, cache) = (JoinSet::new(), state.clone());
-        tasks.spawn(http::serve(listen(port).await, state.clone()));
-        tasks.spawn(grpc::serve(listen(port + GRPC_OFFSET).await, state.clone()));
         tasks.spawn(async move {
             loop {
                 sleep(CACHE_DELAY).await;
                 cache.lock().refresh();
             }
         });
-        Self { port, state, _tasks: tasks }
+        let mut this = Self { port: 0, state, tasks };
+        this.port = this.add_member().await;
+        this
+    }
+
+    /// Starts another member of the cluster, and returns its main port.
+    pub async fn add_member(&mut self) -> u16 {
+        let port = free_ports(1).expect("a free port")[0];
+        let listen = async |port| TcpListener::bind(("127.0.0.1", port)).await.expect("listens");
+        self.state().members.insert(port, true);
+        self.tasks.spawn(http::serve(listen(port).await, port, self.state.clone()));
+        self.tasks.spawn(grpc::serve(listen(port + GRPC_OFFSET).await, port, self.state.clone()));
+        port
     }
 
     pub fn state(&self) -> MutexGuard<'_, State> {

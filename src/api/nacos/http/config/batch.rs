@@ -63,7 +63,8 @@ impl From<BatchError> for NacosError {
 }
 
 impl NacosCall<'_> {
-    /// The serial numbers in `ids`, sorted.
+    /// Parses the parameter `ids` into the serial numbers of configs, sorted and without duplicates. Empty if it is
+    /// missing.
     fn serials(&self) -> Result<Vec<u64>, NacosError> {
         let given = self.params.all(IDS.name).flat_map(|ids| ids.split(',')).map(str::trim).filter(|id| !id.is_empty());
         let mut serials: Vec<u64> = given.map(NacosError::parsed).collect::<Result<_, _>>()?;
@@ -72,6 +73,7 @@ impl NacosCall<'_> {
         Ok(serials)
     }
 
+    /// Parses the parameter `policy`, which says what happens to configs that exist already. The default is to abort.
     fn policy(&self) -> Result<ConflictPolicy, NacosError> {
         match self.agreed(&[POLICY.name])?.to_ascii_uppercase().as_str() {
             "" | "ABORT" => Ok(ConflictPolicy::Abort),
@@ -81,7 +83,9 @@ impl NacosCall<'_> {
         }
     }
 
-    /// The sender of a batch. `mode` is the parameter that chooses the operation in the v1 API.
+    /// The caller of an operation on several configs, whose permission must still be checked for each config. `mode` is
+    /// the parameter that selects this operation in the v1 API, such as `import`. Fails if the request has another such
+    /// parameter.
     fn sender(&self, mode: &str) -> Result<BatchSender, NacosError> {
         self.refuse_other_modes(&[mode])?;
         Ok(BatchSender {
@@ -92,6 +96,7 @@ impl NacosCall<'_> {
     }
 }
 
+/// Answers with a zip of the matching configs that the sender may read. They must all be in one namespace.
 pub(super) fn export(call: &NacosCall<'_>, format: IndexFormat) -> Result<NextStep, NacosError> {
     call.refuse_other_modes(&["export", "exportV2"])?;
     let mut filter = ConfigFilter { serials: call.serials()?, ..read::filter(call)? };
@@ -99,7 +104,8 @@ pub(super) fn export(call: &NacosCall<'_>, format: IndexFormat) -> Result<NextSt
     if !filter.serials.is_empty() && call.config_namespace()?.is_empty() {
         filter.namespace = "*".into();
     }
-    let (api, principal) = (call.context.api.clone(), call.context.authorize_each());
+    let api = call.context.api.clone();
+    let principal = call.context.authorize_each();
     Ok(NextStep::wait(async move {
         let (_, configs) = api.find_configs(&principal, filter, 0..usize::MAX).await?;
         if configs.iter().any(|one| one.key.namespace != configs[0].key.namespace) {
@@ -110,15 +116,21 @@ pub(super) fn export(call: &NacosCall<'_>, format: IndexFormat) -> Result<NextSt
     }))
 }
 
+/// Publishes the configs of an uploaded zip in a namespace, and answers with a report.
 pub(super) fn import(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
-    let (api, sender, policy, version) =
-        (call.context.api.clone(), call.sender("import")?, call.policy()?, call.version);
+    let api = call.context.api.clone();
+    let sender = call.sender("import")?;
+    let policy = call.policy()?;
+    let version = call.version;
     let namespace =
         ConfigFilter::all_of(call.agreed(&["namespace", NAMESPACE.name, "tenant", TARGET.name])?)?.namespace;
     let zip = call.params.file().ok_or_else(|| NacosError::lacking("file"))?;
-    let (into, by) = (namespace.clone(), sender.by.clone());
+    let into = namespace.clone();
+    let by = sender.by.clone();
     Ok(NextStep::wait(async move {
-        let archive = api.work_on_configs(&sender.principal, move || archive::read(&zip, &into, &by)).await?;
+        let archive = api
+            .work_on_configs(&sender.principal, move || archive::read(&zip, &into, &by, archive::ArchiveLimits::UPLOAD))
+            .await?;
         let archive = archive.map_err(|error| NacosError::validation(format!("{error}; nothing was imported")))?;
         if archive.configs.is_empty() {
             return Err(NacosError::validation(
@@ -130,9 +142,12 @@ pub(super) fn import(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     }))
 }
 
+/// Copies the configs that the request lists into `namespace`, and answers with a report.
 fn clone(call: &NacosCall<'_>, namespace: &str) -> Result<NextStep, NacosError> {
-    let (api, sender, policy, version) =
-        (call.context.api.clone(), call.sender("clone")?, call.policy()?, call.version);
+    let api = call.context.api.clone();
+    let sender = call.sender("clone")?;
+    let policy = call.policy()?;
+    let version = call.version;
     let namespace = ConfigFilter::all_of(namespace)?.namespace;
     let sources = json_body::value(call, SOURCES.name)?.ok_or_else(json_body::missing)?;
     let wanted = sources.as_array().filter(|all| !all.is_empty()).and_then(|all| all.iter().map(source).collect());
@@ -144,7 +159,8 @@ fn clone(call: &NacosCall<'_>, namespace: &str) -> Result<NextStep, NacosError> 
     }))
 }
 
-/// The serial number of a config to copy, and the group and the name of the copy.
+/// Parses one entry of a clone request: the serial number of the source, and the group and the `dataId` of the copy,
+/// which are empty if not given. `None` if the entry is malformed.
 fn source(given: &Value) -> Option<(u64, CompactString, CompactString)> {
     let member = |names: [&str; 2]| names.into_iter().find_map(|name| given.get(name).filter(|value| !value.is_null()));
     let text = |names| member(names).map_or(Some(""), Value::as_str).map(|text| text.trim().into());
@@ -153,9 +169,12 @@ fn source(given: &Value) -> Option<(u64, CompactString, CompactString)> {
     Some((serial, text(["targetGroupName", "group"])?, text(["targetDataId", "dataId"])?))
 }
 
+/// Removes the configs whose serial numbers are in the parameter `ids`.
 pub(super) fn remove(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
-    let (api, sender, serials, version) =
-        (call.context.api.clone(), call.sender("delType")?, call.serials()?, call.version);
+    let api = call.context.api.clone();
+    let sender = call.sender("delType")?;
+    let serials = call.serials()?;
+    let version = call.version;
     call.required_single(IDS.name, "List")?;
     Ok(NextStep::wait(async move {
         api.remove_configs(&sender, &serials).await?;
@@ -163,7 +182,8 @@ pub(super) fn remove(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     }))
 }
 
-/// `done` is the message of the v1 API. Nacos answers with status 200 if the namespace does not exist.
+/// The response to an import or a clone: what was written, skipped, failed or not recognized. `done` is the message of
+/// the v1 API. As in Nacos, a missing namespace is reported with status 200.
 fn report(
     imported: Result<ImportReport, BatchError>,
     unrecognized: &[String],

@@ -34,7 +34,8 @@ pub(super) const LIST_OR_ENTRY: Operation = Operation {
 };
 
 pub(super) const PREVIOUS: Operation = Operation::new(OperationId::GetConfigVersion, |call| {
-    let (all, serial) = (history(call)?, NacosError::parsed::<u64>(call.required_single(SERIAL.name, "Long")?)?);
+    let all = history(call)?;
+    let serial = NacosError::parsed::<u64>(call.required_single(SERIAL.name, "Long")?)?;
     answer(call, all.iter().find(|entry| entry.config.serial == serial).map(|entry| shown(entry, call.version, true)))
 })
 .params(with_key![SERIAL])
@@ -42,15 +43,19 @@ pub(super) const PREVIOUS: Operation = Operation::new(OperationId::GetConfigVers
 
 pub(super) const BEFORE_AND_AFTER: Operation = Operation { run: before_and_after, ..ENTRY };
 
+/// All changes of the config that the request names, the newest first.
 fn history(call: &NacosCall<'_>) -> Result<Vec<ConfigHistoryEntry>, NacosError> {
     Ok(call.api.config_history(&call.config_key(&[])?)?)
 }
 
+/// The history entry with the revision in the parameter `nid`, if there is one.
 fn entry(call: &NacosCall<'_>) -> Result<Option<ConfigHistoryEntry>, NacosError> {
-    let (all, revision) = (history(call)?, NacosError::parsed::<u64>(call.required_single(NUMBER.name, "Long")?)?);
+    let all = history(call)?;
+    let revision = NacosError::parsed::<u64>(call.required_single(NUMBER.name, "Long")?)?;
     Ok(all.into_iter().find(|entry| entry.revision == revision))
 }
 
+/// Answers with a history entry. A missing entry is an empty text in v1, null in v2, and an error in v3.
 fn answer(call: &NacosCall<'_>, entry: Option<Value>) -> Result<NextStep, NacosError> {
     match (entry, call.version) {
         (None, V1) => Ok(NacosAnswer::Text("".into()).into()),
@@ -59,12 +64,16 @@ fn answer(call: &NacosCall<'_>, entry: Option<Value>) -> Result<NextStep, NacosE
     }
 }
 
+/// Answers with a page of a config's history, without contents.
 fn list(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
-    let (all, page) = (history(call)?, call.page()?);
-    let (count, items) = (all.len(), page.of(all).iter().map(|entry| shown(entry, call.version, false)).collect());
+    let all = history(call)?;
+    let page = call.page()?;
+    let count = all.len();
+    let items = page.of(all).iter().map(|entry| shown(entry, call.version, false)).collect();
     Ok(NacosAnswer::json(&PagedList::exact(page, count, items)))
 }
 
+/// Answers with one history entry, and with the config's content before and after that change.
 fn before_and_after(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let Some(entry) = entry(call)? else { return answer(call, None) };
     let versions = call.api.versions(&call.config_key(&[])?)?;
@@ -79,7 +88,7 @@ fn before_and_after(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     answer(call, Some(json::merged(shown(&entry, call.version, false), json::merged(before, after))))
 }
 
-/// `extInfo`: JSON in a string.
+/// The member `extInfo` of a history entry: the attributes or the gray rule of a version, as JSON in a string.
 fn extra_attributes(Config { audience, attributes, changed, .. }: &Config) -> String {
     let rule = json::gray_rule(audience).map(|(kind, expression, priority)| {
         format!(r#"{{"type":"{kind}","expr":{},"version":"1.0.0","priority":"{priority}"}}"#, json!(expression))
@@ -102,6 +111,7 @@ fn extra_attributes(Config { audience, attributes, changed, .. }: &Config) -> St
     Value::Object(Map::from_iter(given)).to_string()
 }
 
+/// A history entry as JSON of this API version. It has the config's content only if `is_whole`.
 fn shown(
     ConfigHistoryEntry { revision, kind, by, config }: &ConfigHistoryEntry,
     version: ApiVersion,

@@ -5,7 +5,8 @@ use serde_json::{Value, json};
 
 use super::{ApiVersion, V3};
 
-/// Adds the members of `more` to an object.
+/// Adds the members of `more` to `object`, replacing those with the same name. Changes nothing unless both are JSON
+/// objects.
 pub(super) fn merged(mut object: Value, more: Value) -> Value {
     if let (Value::Object(members), Value::Object(more)) = (&mut object, more) {
         members.extend(more);
@@ -18,7 +19,8 @@ pub(super) fn namespace(id: &str, version: ApiVersion) -> &str {
     if id == DEFAULT_NAMESPACE && version != V3 { "" } else { id }
 }
 
-/// What all forms have. `id` is the serial number of a config, or the revision of a change.
+/// The members that all JSON forms of a config share: its names, MD5 and application. `id` is the serial number of the
+/// config, or the revision of a change.
 pub(super) fn named(id: u64, Config { key, md5, attributes, .. }: &Config, version: ApiVersion) -> Value {
     let ConfigKey { namespace: of, group, id: data_id } = key;
     let [group_name, namespace_name] = if version == V3 { ["groupName", "namespaceId"] } else { ["group", "tenant"] };
@@ -32,14 +34,15 @@ pub(super) fn named(id: u64, Config { key, md5, attributes, .. }: &Config, versi
     })
 }
 
-/// The key of a content that a client has encrypted.
+/// The `encryptedDataKey` that a client stored with an encrypted config. Empty if there is none.
 pub(super) fn data_key(config: &Config) -> &str {
     config.attributes.data_key.as_deref().unwrap_or_default()
 }
 
-/// A config in a list. Before v3 it has the content.
+/// The JSON form of a config in a list. It has the content only if `has_content`, and never in v3.
 pub(super) fn listed(config: &Config, version: ApiVersion, has_content: bool) -> Value {
-    let (format, at) = (config.attributes.format.name(), config.changed.at);
+    let format = config.attributes.format.name();
+    let at = config.changed.at;
     let more = match version {
         V3 => json!({"type": format, "createTime": at, "modifyTime": at}),
         _ => {
@@ -72,7 +75,8 @@ pub(super) fn detail(config: &Config, version: ApiVersion) -> Value {
     merged(merged(listed(config, version, false), attributes(config, version)), content)
 }
 
-/// The kind, the expression and the priority of the rule of a gray release (Nacos `GrayRule`).
+/// The kind, the expression and the priority of the rule of a gray release (Nacos `GrayRule`). `None` for a config that
+/// all clients get.
 pub(super) fn gray_rule(audience: &Audience) -> Option<(&str, &str, i32)> {
     match audience {
         Audience::All => None,
@@ -81,7 +85,7 @@ pub(super) fn gray_rule(audience: &Audience) -> Option<(&str, &str, i32)> {
     }
 }
 
-/// A gray release for some addresses.
+/// The JSON form of a beta release, which is a gray release for some client addresses.
 pub(super) fn beta(config: &Config, version: ApiVersion) -> Value {
     let (kind, addresses, priority) = gray_rule(&config.audience).unwrap_or_default();
     if version != V3 {
@@ -94,7 +98,7 @@ pub(super) fn beta(config: &Config, version: ApiVersion) -> Value {
     )
 }
 
-/// The content for a client in the v3 API: the response of the gRPC API.
+/// The JSON form in which the v3 client API returns a config. It has the members of the gRPC `ConfigQueryResponse`.
 pub(super) fn served(config: &Config) -> Value {
     json!({
         "resultCode": 200,

@@ -4,9 +4,9 @@ use std::{collections::BTreeMap, time::Duration};
 
 use compact_str::CompactString;
 use roster_auth::{Authorized, Principal, TokenError};
+use roster_engine::registry::ListeningClient;
 use roster_model::{Attributes, ConfigKey};
 use roster_ops::configs::search::ConfigFilter;
-use roster_runtime::connection::ListeningClient;
 use roster_wire::proto::operator::ConfigListener;
 use serde_json::json;
 use tokio::time::{Instant, sleep_until};
@@ -28,7 +28,9 @@ const EVERYWHERE: Param = Param::boolean("all", "false", "In all namespaces.");
 pub(super) const POLL: Operation = Operation::new(OperationId::ListenToConfigs, poll).params(&[LISTENING.required()]);
 
 pub(super) const OF_CONFIG: Operation = Operation::new(OperationId::ListConfigListeners, |call| {
-    let (api, key, version) = (call.context.api.clone(), call.config_key(&[])?, call.version);
+    let api = call.context.api.clone();
+    let key = call.config_key(&[])?;
+    let version = call.version;
     Ok(NextStep::wait(async move {
         let mut all = api.config_listeners(&key).await?.entries;
         // An address has one entry. It shows a client that is behind, if there is one.
@@ -41,11 +43,14 @@ pub(super) const OF_CONFIG: Operation = Operation::new(OperationId::ListConfigLi
 pub(super) const AT_ADDRESS: Operation =
     Operation::new(OperationId::ListListenedConfigs, at_address).params(&[ADDRESS, NAMESPACE, TENANT, EVERYWHERE]);
 
+/// Answers with the configs that clients at one IP address listen to, on all nodes, and the MD5 that they have of each.
 fn at_address(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
-    let (address, version) = (call.required_single(ADDRESS.name, "String")?.to_owned(), call.version);
+    let address = call.required_single(ADDRESS.name, "String")?.to_owned();
+    let version = call.version;
     let namespace = ConfigFilter::all_of(call.config_namespace()?)?.namespace;
     let is_everywhere = call.read_flag(EVERYWHERE.name)? && call.config_namespace()?.is_empty();
-    let (api, principal) = (call.context.api.clone(), call.context.authorize_each());
+    let api = call.context.api.clone();
+    let principal = call.context.authorize_each();
     let entry = move |ConfigListener { namespace, group, data_id, md5, .. }| match json::namespace(&namespace, version)
     {
         "" => (format!("{data_id}+{group}"), md5),
@@ -57,6 +62,8 @@ fn at_address(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     }))
 }
 
+/// The response to a query for listeners. `md5s` is keyed by client address if `kind` is `config`, and by config if it
+/// is `ip`.
 fn statuses(kind: &str, md5s: &BTreeMap<String, String>, version: ApiVersion) -> NacosAnswer {
     NacosAnswer::of(&match version {
         V3 => json!({"queryType": kind, "listenersStatus": md5s}),
@@ -73,24 +80,31 @@ struct PolledConfig {
 }
 
 impl PolledConfig {
+    /// The entry that reports this config as changed in the response to a long poll.
     fn shown(&self) -> String {
         let namespace = self.namespace.as_ref().map(|namespace| format!("\u{2}{namespace}")).unwrap_or_default();
         format!("{}\u{2}{}{namespace}\u{1}", self.key.id, self.key.group)
     }
 }
 
-/// Clients ask again at once after an error. So configs that the user may not read are just left out.
+/// Parses the parameter `Listening-Configs`. Invalid entries and configs that the user may not read are left out,
+/// because clients would ask again at once after an error.
 fn read_listening(text: &str, principal: &Principal) -> impl Iterator<Item = PolledConfig> {
     text.split('\u{1}').filter_map(|entry| {
         let mut words = entry.split('\u{2}');
-        let (id, group, md5, namespace) = (words.next()?, words.next()?, words.next()?, words.next());
+        let id = words.next()?;
+        let group = words.next()?;
+        let md5 = words.next()?;
+        let namespace = words.next();
         let key = ConfigKey::new(namespace.unwrap_or_default(), group, id).ok()?;
         let key = principal.filter(OperationId::GetConfig, key)?;
         Some(PolledConfig { key, md5: md5.into(), namespace: namespace.map(CompactString::from) })
     })
 }
 
-/// Answers which configs differ from what the sender has. If none does, waits for a change.
+/// The long poll for configs: answers which of those in `Listening-Configs` differ from the sender's MD5s. If none
+/// does, waits for a change until the sender's timeout, at most [`LONGEST_POLL`], and then answers with an empty text.
+/// Meanwhile the sender counts as a listener.
 fn poll(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let given = call.params.get(LISTENING.name).ok_or(NacosError::Missing { name: LISTENING.name, kind: "String" })?;
     // Some clients encode it twice. No legal name has a `%`.
@@ -99,18 +113,24 @@ fn poll(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
         return Err(NacosError::validation("Listening-Configs has no config"));
     }
     let until = Instant::now() + call.context.caller.poll.unwrap_or_default().min(LONGEST_POLL);
-    let (api, principal, recipient) = (call.context.api.clone(), call.principal.clone(), call.recipient());
+    let api = call.context.api.clone();
+    let principal = call.principal.clone();
+    let recipient = call.recipient();
     let Attributes { agent, app, .. } = Attributes::new(&call.context.caller.agent, &call.context.caller.app);
-    let listener = api.connections.listeners().add(ListeningClient { recipient: recipient.clone(), agent, app });
-    read_listening(&given, &principal).for_each(|one| listener.listen(&one.key, &one.md5));
-    listener.replace_last_poll();
+    let client = ListeningClient { recipient: recipient.clone(), agent, app };
+    let configs = read_listening(&given, &principal).map(|one| (ConfigKey::clone(&one.key), one.md5));
+    let listener =
+        api.connections.listeners().begin_long_poll(api.connections.runtime().clock().tick(), client, configs);
     Ok(NextStep::wait(async move {
-        let (mut watch, mut changed) = (api.connections.config_watches().begin(), String::new());
+        let mut watch = api.connections.config_watches().begin();
+        let mut changed = String::new();
         while changed.is_empty() {
             // The permissions may have changed during the wait.
             for one in read_listening(&given, &principal) {
                 watch.add(ConfigKey::clone(&one.key));
-                changed.extend(api.is_outdated(&one.key, &recipient, &one.md5)?.then(|| one.shown()));
+                if api.is_outdated(&one.key, &recipient, &one.md5)? {
+                    changed.push_str(&one.shown());
+                }
             }
             if changed.is_empty() {
                 tokio::select! {
@@ -121,7 +141,7 @@ fn poll(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
             }
         }
         if !changed.is_empty() {
-            listener.keep_until_next_poll();
+            listener.keep_until_next_poll(api.connections.runtime().clock().tick());
         }
         Ok(NacosAnswer::Text(form_urlencoded::byte_serialize(changed.as_bytes()).collect::<String>().into()))
     }))

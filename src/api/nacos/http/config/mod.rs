@@ -1,7 +1,8 @@
 //! The config API. All versions share the operations in `ops/configs`, and differ in names and envelopes.
 //!
-//! This file has the routes, and reads the parameters that name a config. `json.rs` has the forms of a config in responses. The v1
-//! API has several operations at one path, and chooses among them by parameters such as `export=true`.
+//! This file has the routes, and reads the parameters that name a config. `json.rs` has the forms of a config in
+//! responses. The v1 API has several operations at one path, and chooses among them by parameters such as
+//! `export=true`.
 
 mod batch;
 mod history;
@@ -20,7 +21,7 @@ use roster_model::{
 
 use super::prelude::*;
 
-/// A route for a content, or for many configs.
+/// Gives a route the longer timeout and the larger body limit that config contents and batches need.
 const fn large(route: Route) -> Route {
     Route { timeout: BATCH_TIMEOUT, body_bytes: CONFIG_BODY_BYTES, ..route }
 }
@@ -108,7 +109,8 @@ const MODES: [&str; 10] =
 const IN_HEADERS: [&str; 2] = ["betaIps", "casMd5"];
 
 impl<'a> NacosCall<'a> {
-    /// The trimmed value of a parameter with several names. Empty if it is missing. If it is there twice, the values must agree.
+    /// The trimmed value of a parameter that has these alternative `names`. Empty if it is missing. Fails if the
+    /// request has two different values for it. The names in [`IN_HEADERS`] are also read from the headers.
     fn agreed(&self, names: &[&str]) -> Result<&'a str, NacosError> {
         let mut known = "";
         for name in names {
@@ -126,12 +128,14 @@ impl<'a> NacosCall<'a> {
         Ok(known)
     }
 
-    /// Whether one of the [`MODES`] is switched on.
+    /// Whether the request sets `name`, one of the parameters that select another operation ([`MODES`]). Any value
+    /// counts except an empty one and `false`. For `tag`, `false` counts too.
     fn has_mode(&self, name: &str) -> bool {
         !matches!(self.agreed(&[name]), Ok("")) && (name == TAG.name || self.agreed(&[name]) != Ok("false"))
     }
 
-    /// Refuses the [`MODES`] that an operation does not have, so that it never does something else than was asked.
+    /// Fails if the request sets a parameter that selects another operation ([`MODES`]), except those in `own`.
+    /// Ignoring it could, for example, publish a gray release to all clients.
     fn refuse_other_modes(&self, own: &[&str]) -> Result<(), NacosError> {
         match MODES.into_iter().find(|name| !own.contains(name) && self.has_mode(name)) {
             Some(name) => Err(NacosError::disabled(&format!("this operation has no `{name}`; nothing was changed"))),
@@ -139,18 +143,21 @@ impl<'a> NacosCall<'a> {
         }
     }
 
+    /// The parameter `namespaceId` or its old name `tenant`. Empty if both are missing.
     fn config_namespace(&self) -> Result<&'a str, NacosError> {
         self.agreed(&[NAMESPACE.name, TENANT.name])
     }
 
+    /// The parameter `groupName` or its old name `group`. Empty if both are missing.
     fn config_group(&self) -> Result<&'a str, NacosError> {
         self.agreed(&[GROUP.name, OLD_GROUP.name])
     }
 
-    /// The config that the request is for. `modes` are those of the operation.
+    /// Parses and authorizes the key of the config that the request is for. Refuses all [`MODES`] except `modes`.
     fn config_key(&self, modes: &[&str]) -> Result<Authorized<ConfigKey>, NacosError> {
         self.refuse_other_modes(modes)?;
-        let (id, group) = (self.required(ID.name, "String")?, self.config_group()?);
+        let id = self.required(ID.name, "String")?;
+        let group = self.config_group()?;
         if group.is_empty() && self.version != V1 {
             return Err(NacosError::Missing {
                 name: if self.version == V3 { GROUP } else { OLD_GROUP }.name,
@@ -160,12 +167,12 @@ impl<'a> NacosCall<'a> {
         self.authorize(ConfigKey::new(self.config_namespace()?, group, id)?)
     }
 
-    /// The sender as the author of a change.
+    /// Who changes a config, for its history: the authenticated sender, and the unverified name in `srcUser`.
     fn author(&self) -> Result<ChangedBy, NacosError> {
         Ok(ChangedBy { author: self.agreed(&["srcUser", "src_user"])?.into(), ..self.principal.author() })
     }
 
-    /// The sender as a client that may get a gray release.
+    /// The sender's IP address and its header `Vipserver-Tag`, which decide whether it gets a gray release.
     fn recipient(&self) -> Recipient {
         let address = compact_str::format_compact!("{}", self.principal.address());
         Recipient { address, tag: self.context.header("Vipserver-Tag").into() }

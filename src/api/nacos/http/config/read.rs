@@ -97,12 +97,14 @@ pub(super) const SEARCH: Operation = Operation::new(OperationId::ListConfigs, |c
 
 pub(super) const NAMES: Operation = Operation::new(OperationId::ListConfigs, names).params(&[NAMESPACE, TENANT]);
 
-/// The config that the request is for, or its gray release with this name.
+/// Authorizes and reads the config that the request names, or its gray release `gray` unless that is empty. `None` if
+/// it does not exist.
 fn find(call: &NacosCall<'_>, gray: &str) -> Result<Option<Config>, NacosError> {
     Ok(call.api.config(&call.config_key(&[gray])?, gray)?)
 }
 
-/// The content that the sender gets as a client.
+/// Answers with the version of a config that the sender is served as a client, which may be a gray release. A missing
+/// config gets status 404, but in v3 status 200 with an error code.
 fn content(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let key = call.config_key(&[TAG.name])?;
     match (call.api.query_config(&key, &call.recipient(), call.agreed(&[TAG.name])?)?, call.version) {
@@ -115,7 +117,8 @@ fn content(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     }
 }
 
-/// The configs that a search or an export is for.
+/// Builds the filter of a search or an export from the parameters. The namespace `*` means all of them, but only with
+/// `search=blur`.
 pub(super) fn filter(call: &NacosCall<'_>) -> Result<ConfigFilter, NacosError> {
     Ok(ConfigFilter {
         group: call.config_group()?.into(),
@@ -133,13 +136,17 @@ pub(super) fn filter(call: &NacosCall<'_>) -> Result<ConfigFilter, NacosError> {
     })
 }
 
+/// Answers with a page of the configs that match the request's filter. Before v3 the page has the contents, and is
+/// refused if they are too long.
 fn search(call: &NacosCall<'_>, page: PageRange) -> Result<NextStep, NacosError> {
     call.refuse_other_modes(&[])?;
-    let (filter, version) = (filter(call)?, call.version);
+    let filter = filter(call)?;
+    let version = call.version;
     if call.given(MODE.name).is_some_and(|mode| !mode.eq_ignore_ascii_case("blur")) {
         check_param(ParamName::Config, &filter.id).and(check_param(ParamName::Group, &filter.group))?;
     }
-    let (api, principal) = (call.context.api.clone(), call.context.authorize_each());
+    let api = call.context.api.clone();
+    let principal = call.context.authorize_each();
     Ok(NextStep::wait(async move {
         let (count, found) = api.find_configs(&principal, filter, page.range()).await?;
         if version != V3 && found.iter().map(|config| config.content.len()).sum::<usize>() > limits::MESSAGE_BYTES {
@@ -150,10 +157,12 @@ fn search(call: &NacosCall<'_>, page: PageRange) -> Result<NextStep, NacosError>
     }))
 }
 
-/// All configs of a namespace, without their contents.
+/// Answers with all configs of a namespace that the sender may read, without their contents.
 fn names(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
-    let (filter, version) = (ConfigFilter::all_of(call.config_namespace()?)?, call.version);
-    let (api, principal) = (call.context.api.clone(), call.context.authorize_each());
+    let filter = ConfigFilter::all_of(call.config_namespace()?)?;
+    let version = call.version;
+    let api = call.context.api.clone();
+    let principal = call.context.authorize_each();
     let shown = move |config: &Config| match version {
         V3 => json::listed(config, version, false),
         _ => json::merged(json::listed(config, version, false), json!({"lastModified": config.changed.at})),

@@ -77,15 +77,17 @@ pub(super) const DESCRIBE: Operation = Operation::new(OperationId::DescribeConfi
     .params(with_key![DESCRIPTION, TAGS])
     .faults(&[404, 500, 503, 504]);
 
+/// Builds the [`NextStep`] that proposes a change of a config to Raft, and then answers `true`.
 fn propose(operation: ConfigOperation) -> NextStep {
     NextStep::propose_for(Proposal::Config(operation), NacosAnswer::of(&true))
 }
 
-/// The tags under either name. Empty is not the same as missing.
+/// The parameter `configTags` or `config_tags`. `None` keeps the config's tags, while an empty text removes them.
 fn tags(call: &NacosCall<'_>) -> Option<CompactString> {
     call.params.get(TAGS.name).or_else(|| call.params.get(OLD_TAGS.name)).map(Into::into)
 }
 
+/// Creates or replaces a config, or a gray release if `betaIps` or `tag` is given. `casMd5` makes it a compare-and-set.
 fn publish(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let key = call.config_key(&[TAG.name, BETA.name])?.into_inner();
     let text = call.params.text(TEXT.name);
@@ -109,6 +111,7 @@ fn publish(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     Ok(propose(ConfigOperation::publish(config).expecting(Precondition::of_nacos(call.agreed(&[EXPECTED.name])?))))
 }
 
+/// Changes only the description and the tags of a config. Fails if its content changes meanwhile.
 fn describe(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let known = call.api.config(&call.config_key(&[])?, "")?;
     let mut config = known.ok_or_else(|| NacosError::not_found("config is not exist"))?;
@@ -119,8 +122,10 @@ fn describe(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     Ok(propose(ConfigOperation::publish(config).expecting(expected)))
 }
 
+/// Removes a config, or only its gray release for the parameter `tag`.
 fn remove(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
-    let (key, tag) = (call.config_key(&[TAG.name])?, call.agreed(&[TAG.name])?);
+    let key = call.config_key(&[TAG.name])?;
+    let tag = call.agreed(&[TAG.name])?;
     let mut gray = Audience::new("", tag).map_err(NacosError::validation)?.gray_name();
     // Nacos 2.5.1 wants the name of the gray release instead of its tag.
     if tag.starts_with(Audience::TAG_PREFIX) && call.api.config(&key, &gray)?.is_none() {
@@ -130,6 +135,7 @@ fn remove(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     Ok(propose(ConfigOperation::remove(ConfigKey::clone(&key), &gray, call.author()?).expecting(expected)))
 }
 
+/// Removes a config's gray release for some addresses, and responds with `answer`.
 fn stop_beta(call: &NacosCall<'_>, answer: NacosAnswer) -> Result<NextStep, NacosError> {
     let operation = ConfigOperation::remove(call.config_key(&["beta"])?.into_inner(), Audience::BETA, call.author()?);
     Ok(NextStep::propose_for(Proposal::Config(operation), answer))

@@ -1,0 +1,124 @@
+//! A client that times out, retries and moves as the Java SDK 2.5.1 does.
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use roster_chaos::client::{CallError, ClientInstance, JAVA_AGENT, NacosClient, PushCallback, ServerEndpoint};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep, timeout},
+};
+
+/// The timeout of a request, with all its attempts.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(3);
+const ATTEMPTS: usize = 4;
+const REDO_PERIOD: Duration = Duration::from_secs(3);
+const RECONNECT_PAUSE: Duration = Duration::from_millis(100);
+
+/// A provider of one instance, which also subscribes to one service.
+pub(super) struct JavaClient {
+    number: usize,
+    service: String,
+    connection: watch::Sender<Option<Arc<NacosClient>>>,
+    /// Set from the timeout of a request until a health check passes. Meanwhile the SDK fails requests without sending
+    /// them.
+    is_unhealthy: AtomicBool,
+}
+
+impl JavaClient {
+    pub(super) fn new(number: usize, service: String) -> Arc<Self> {
+        Arc::new(Self { number, service, connection: watch::Sender::new(None), is_unhealthy: false.into() })
+    }
+
+    /// Keeps the client connected, and moves to the next node when the connection fails. After each connect it
+    /// registers its instance and subscribes to `subscribed`. Never completes.
+    pub(super) async fn run(
+        self: Arc<Self>,
+        nodes: Vec<ServerEndpoint>,
+        subscribed: &'static str,
+        on_push: PushCallback,
+    ) {
+        for node in nodes.iter().cycle().skip(self.number) {
+            let connecting = NacosClient::connect_as(JAVA_AGENT, node, Arc::default(), on_push.clone());
+            let Ok(Ok(client)) = timeout(TIMEOUT, connecting).await else {
+                sleep(RECONNECT_PAUSE).await;
+                continue;
+            };
+            let client = Arc::new(client);
+            self.is_unhealthy.store(false, Relaxed);
+            self.connection.send_replace(Some(client.clone()));
+            let redo = async {
+                sleep(REDO_PERIOD.mul_f64(self.number as f64 * 0.618 % 1.0)).await;
+                while !self.register(0).await || client.subscribe(subscribed).await.is_err() {
+                    sleep(REDO_PERIOD).await;
+                }
+                std::future::pending::<()>().await;
+            };
+            tokio::select! {
+                () = redo => {}
+                () = self.until_unhealthy(&client) => {}
+            }
+            self.connection.send_replace(None);
+        }
+    }
+
+    /// Returns when the SDK would leave its node: the connection has ended, or [`ATTEMPTS`] health checks in a row have
+    /// failed after a timeout.
+    async fn until_unhealthy(&self, client: &NacosClient) {
+        let mut failed_checks = 0;
+        while client.is_connected() && failed_checks < ATTEMPTS {
+            sleep(RECONNECT_PAUSE).await;
+            if self.is_unhealthy.load(Relaxed) {
+                let is_healthy = matches!(timeout(TIMEOUT, client.health_check()).await, Ok(Ok(())));
+                failed_checks = if is_healthy { 0 } else { failed_checks + 1 };
+                self.is_unhealthy.store(!is_healthy, Relaxed);
+            }
+        }
+    }
+
+    /// Registers its instance with this version. Returns whether the node answered with success, however late.
+    pub(super) async fn register(&self, version: u64) -> bool {
+        let instance = &ClientInstance::new(self.number, 80, version);
+        self.call(|client| async move { client.register(&self.service, instance).await }).await
+    }
+
+    /// Queries the client's own service. Returns whether the node answered with success, however late.
+    pub(super) async fn query(&self) -> bool {
+        self.call(|client| async move { client.query(&self.service).await.map(drop) }).await
+    }
+
+    /// Sends a request with the retries of the SDK, and returns whether it succeeded, however late. A timeout marks the
+    /// client as unhealthy but does not cancel the request, so the node still has to handle it, as with the real SDK.
+    async fn call<F: Future<Output = Result<(), CallError>>>(&self, request: impl Fn(Arc<NacosClient>) -> F) -> bool {
+        let began = Instant::now();
+        let attempts = async {
+            for _ in (0..ATTEMPTS).take_while(|_| began.elapsed() < TIMEOUT) {
+                let mut connection = self.connection.subscribe();
+                let Some(client) = connection.borrow_and_update().clone().filter(|_| !self.is_unhealthy.load(Relaxed))
+                else {
+                    sleep(RECONNECT_PAUSE).await;
+                    continue;
+                };
+                tokio::select! {
+                    result = request(client) => match result {
+                        Err(error) if error.to_string().contains("ErrorResponse") => {}
+                        result => return result.is_ok(),
+                    },
+                    _ = connection.changed() => {}
+                }
+            }
+            false
+        };
+        tokio::pin!(attempts);
+        if let Ok(is_done) = timeout(TIMEOUT, &mut attempts).await {
+            return is_done;
+        }
+        self.is_unhealthy.store(true, Relaxed);
+        attempts.await
+    }
+}

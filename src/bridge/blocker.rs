@@ -1,0 +1,162 @@
+//! Blockers: the reasons why a step of a migration, or the end of a link, would lose data or callers (decision 63).
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+use strum::{Display, EnumString, VariantNames};
+
+/// The most examples that a blocker names.
+const EXAMPLES: usize = 10;
+
+/// A command that blockers can refuse.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Display, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[strum(serialize_all = "kebab-case")]
+pub enum OriginStep {
+    /// `roster migrate switch-config`, to the side that does not own the configs now.
+    SwitchConfig,
+    /// `roster migrate finish`.
+    Finish,
+    /// `roster migrate abort`.
+    Abort,
+    /// `roster site unlink`.
+    Unlink,
+}
+
+/// What a blocker is about. Operators waive it by this name, such as `gray-releases`.
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Display, EnumString, VariantNames, Serialize, Deserialize,
+)]
+#[serde(rename_all = "kebab-case")]
+#[strum(serialize_all = "kebab-case")]
+pub enum BlockerKind {
+    /// Clients are connected to Nacos.
+    Clients,
+    /// Ephemeral instances of Nacos are listed in Roster.
+    Instances,
+    /// Roster keeps instances registered in Nacos.
+    Exported,
+    /// Clients of Roster read a service that has usable instances only in the origin.
+    Subscribers,
+    /// A config in Nacos differs from that in Roster.
+    Configs,
+    /// Roster has a config, or a change of one, that Nacos lacks.
+    RosterConfigs,
+    /// Roster has a persistent instance or a gray release that is never copied to Nacos.
+    RosterData,
+    /// Nacos has a gray release that cannot be copied.
+    GrayReleases,
+    /// A user, a role or a permission is not copied.
+    Accounts,
+    /// Any other persistent value is not copied.
+    NotCopied,
+    /// Not all members of Nacos have named their clients.
+    UncheckedClients,
+    /// Not all nodes of Roster have named their subscribers.
+    UncheckedSubscribers,
+    /// Nacos does not show its gray releases.
+    UncheckedGrayReleases,
+    /// The data of both sides could not be compared.
+    UncheckedData,
+}
+
+impl BlockerKind {
+    /// The steps of a migration that a blocker of this kind refuses. `configs_switched` is true after `switch-config`,
+    /// when Roster owns the configs.
+    pub fn migration_steps(self, configs_switched: bool) -> &'static [OriginStep] {
+        use OriginStep::{Abort, Finish, SwitchConfig};
+        match self {
+            // Switching back is allowed, because it copies these configs to Roster.
+            Self::Configs if configs_switched => &[Finish],
+            Self::Configs | Self::UncheckedData => &[SwitchConfig, Finish, Abort],
+            Self::RosterConfigs if configs_switched => &[SwitchConfig, Abort],
+            Self::RosterConfigs | Self::RosterData | Self::Exported => &[Abort],
+            Self::Subscribers | Self::UncheckedSubscribers => &[Finish, Abort],
+            Self::Clients
+            | Self::Instances
+            | Self::GrayReleases
+            | Self::Accounts
+            | Self::NotCopied
+            | Self::UncheckedClients
+            | Self::UncheckedGrayReleases => &[Finish],
+        }
+    }
+
+    /// A difference that causes this blocker.
+    pub(crate) fn because(self, text: impl fmt::Display) -> Difference {
+        Difference { blocker: Some(self), text: text.to_string() }
+    }
+}
+
+/// All cases of one kind that stand in the way of a step.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Blocker {
+    /// What it is about.
+    pub kind: BlockerKind,
+    /// The number of cases. At least 1.
+    pub count: usize,
+    /// The first cases, as sentences.
+    pub examples: Vec<String>,
+    /// The steps that it refuses. Empty in the report of a single bridge.
+    pub steps: Vec<OriginStep>,
+}
+
+impl Blocker {
+    /// A blocker of `count` cases, which names the first of `examples`. None if there are no cases.
+    pub fn new(kind: BlockerKind, count: usize, examples: impl IntoIterator<Item = String>) -> Option<Self> {
+        (count > 0).then(|| Self {
+            kind,
+            count,
+            examples: examples.into_iter().take(EXAMPLES).collect(),
+            steps: Vec::new(),
+        })
+    }
+
+    /// One line for operators: the name of the blocker, the steps that it refuses, and what it means.
+    pub fn summary(&self) -> String {
+        let count = self.count;
+        let meaning = match self.kind {
+            BlockerKind::Clients => format!("{count} clients remain on Nacos"),
+            BlockerKind::Instances => format!("{count} instances of Nacos are still listed"),
+            BlockerKind::Exported => {
+                format!("{count} instances are registered in Roster and would vanish from Nacos; move them back first")
+            }
+            BlockerKind::Subscribers => format!("{count} subscribers would be left without an instance to call"),
+            BlockerKind::Configs => format!("{count} configs are not the same on both sides"),
+            BlockerKind::RosterConfigs => format!("{count} changes of configs are only in Roster"),
+            BlockerKind::RosterData => format!("{count} persistent instances or gray releases are only in Roster"),
+            BlockerKind::GrayReleases => format!("{count} gray releases are only in Nacos"),
+            BlockerKind::Accounts => format!("{count} users, roles or permissions are not copied"),
+            BlockerKind::NotCopied => format!("{count} things are not copied"),
+            BlockerKind::UncheckedClients => "clients may remain on Nacos".into(),
+            BlockerKind::UncheckedSubscribers => "some nodes of Roster do not name their subscribers".into(),
+            BlockerKind::UncheckedGrayReleases => "Nacos may have gray releases that it does not show".into(),
+            BlockerKind::UncheckedData => "the data of both sides cannot be compared".into(),
+        };
+        let steps: Vec<_> = self.steps.iter().map(OriginStep::to_string).collect();
+        format!("{} (blocks {}): {meaning}", self.kind, steps.join(", "))
+    }
+}
+
+/// The summary, and a line for each example. Control characters in the names that clients have chosen are replaced.
+impl fmt::Display for Blocker {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str(&self.summary())?;
+        self.examples.iter().try_for_each(|example| write!(out, "\n    {}", example.replace(char::is_control, "?")))
+    }
+}
+
+/// Something that a bridge could not make equal, or that an operator should know.
+#[derive(Clone, Debug)]
+pub(crate) struct Difference {
+    /// None if no step would lose anything because of it.
+    pub(crate) blocker: Option<BlockerKind>,
+    pub(crate) text: String,
+}
+
+impl Difference {
+    /// A difference that only informs the operator, and blocks no step.
+    pub(crate) fn note(text: String) -> Self {
+        Self { blocker: None, text }
+    }
+}

@@ -1,0 +1,102 @@
+//! Finds the members of a Nacos cluster, and their clients. A connection is known only to its own member.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures_util::future::{BoxFuture, try_join_all};
+use roster_model::Migration;
+
+use super::{
+    Dialect, NacosServer,
+    responses::{ConnectionEntry, MemberEntry},
+};
+use crate::remote::{AGENT, BridgeError};
+
+/// The most members that are asked.
+const MEMBERS: usize = 64;
+
+impl NacosServer {
+    /// The main addresses of all members, whatever their state.
+    pub(super) async fn members(&self) -> Result<BTreeSet<String>, BridgeError> {
+        let all: Vec<MemberEntry> =
+            self.remote.get(self.pick("/v1/core/cluster/nodes", "/v3/admin/core/cluster/node/list"), &[]).await?;
+        if all.len() > MEMBERS {
+            return Err(BridgeError::Malformed(format!("Nacos names more than {MEMBERS} members")));
+        }
+        Ok(all.into_iter().map(|member| member.address).collect())
+    }
+
+    /// The ids of all clients that register or subscribe, at any member. Each persistent instance has one. So have the
+    /// connections of a member that has ended, for about three minutes.
+    pub(super) async fn client_ids(&self) -> Result<BTreeSet<String>, BridgeError> {
+        self.remote.get(self.pick("/v2/ns/client/list", "/v3/admin/ns/client/list"), &[]).await
+    }
+
+    /// The clients over HTTP and the open connections of this member, without those of bridges and of other members.
+    async fn clients(&self) -> Result<BTreeSet<String>, BridgeError> {
+        let mut all = if self.has_client_list { self.client_ids().await? } else { BTreeSet::new() };
+        all.retain(|id| id.ends_with("#true"));
+        let connections: BTreeMap<String, ConnectionEntry> =
+            self.remote.get(self.pick("/v2/core/loader/current", "/v3/admin/core/loader/current"), &[]).await?;
+        for (id, connection) in &connections {
+            let about = connection.meta_info.as_deref().unwrap_or(connection);
+            let [agent, app] = [&about.version, &about.app_name].map(|text| text.as_deref().unwrap_or_default());
+            let source = about.labels.as_ref().and_then(|labels| labels.get("source")?.as_deref());
+            if !agent.starts_with(AGENT) && source != Some("cluster") {
+                all.insert(format!("{id} {agent} {app}").trim().to_owned());
+            }
+        }
+        Ok(all)
+    }
+}
+
+/// Connects to all these servers concurrently. Fails if any of them fails.
+async fn open_all(mark: &str, migration: &Migration, urls: &[String]) -> Result<Vec<NacosServer>, BridgeError> {
+    try_join_all(Vec::from_iter(urls.iter().map(|url| NacosServer::open(mark, migration, url, migration.rate)))).await
+}
+
+/// Connects to the URLs that the operator has given. None unless they all answer and cover exactly `members`. They are
+/// preferred because behind NAT the addresses that Nacos reports do not work.
+async fn named_members(mark: &str, migration: &Migration, members: &BTreeSet<String>) -> Option<Vec<NacosServer>> {
+    if migration.remote.urls.len() < members.len() {
+        return None;
+    }
+    let named = open_all(mark, migration, &migration.remote.urls).await.ok()?;
+    let mut found = BTreeSet::new();
+    for server in &named {
+        let path = server.pick("/v1/core/cluster/self", "/v3/admin/core/cluster/node/self");
+        found.insert(server.remote.get::<MemberEntry>(path, &[]).await.ok()?.address);
+    }
+    (found == *members).then_some(named)
+}
+
+/// Connects to every member of the Nacos cluster: by the operator's URLs if possible, or else by the addresses that
+/// Nacos reports.
+async fn open_members(mark: &str, migration: &Migration) -> Result<Vec<NacosServer>, BridgeError> {
+    let first = NacosServer::any(mark, migration).await?;
+    if first.dialect == Dialect::RNacos {
+        return Err(BridgeError::Invalid("r-nacos does not list its clients".into()));
+    }
+    let members = first.members().await?;
+    if members.len() <= 1 {
+        return open_all(mark, migration, &migration.remote.urls).await;
+    }
+    if let Some(named) = named_members(mark, migration, &members).await {
+        return Ok(named);
+    }
+    let scheme = if first.remote.url.is_tls { "https" } else { "http" };
+    let path = first.remote.url.path.unwrap_or_default();
+    let urls: Vec<_> = members.iter().map(|address| format!("{scheme}://{address}{path}")).collect();
+    open_all(mark, migration, &urls).await.map_err(|error| BridgeError::Unreachable(format!("Nacos has {} members, and one cannot be asked: {error}. Start it, or give `migrate start` an address for each", urls.len())))
+}
+
+/// The clients of all members of the Nacos cluster, without bridges: each id, with its SDK and application if they are
+/// known. Fails if any member cannot be asked. `mark` is the origin label of this cluster.
+pub fn list<'a>(mark: &'a str, migration: &'a Migration) -> BoxFuture<'a, Result<BTreeSet<String>, BridgeError>> {
+    Box::pin(async move {
+        let mut all = BTreeSet::new();
+        for member in open_members(mark, migration).await? {
+            all.extend(member.clients().await?);
+        }
+        Ok(all)
+    })
+}

@@ -1,0 +1,338 @@
+//! Reads the tables `config_info` and `tenant_info` from a MySQL dump of the database of Nacos.
+//!
+//! sqlparser splits the dump into tokens, so it deals with quotes and comments. Only the statements for these two
+//! tables are read further. The others may have any syntax, and tools write much that no parser knows.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Context, Result, anyhow, bail, ensure};
+use roster_model::{
+    ChangedBy, Config, ConfigAttributes, ConfigFormat, ConfigKey, DEFAULT_NAMESPACE, Namespace, ParamName, check_param,
+    limits::CONFIG_WORDS,
+};
+use sqlparser::{
+    dialect::MySqlDialect,
+    tokenizer::{Token, TokenWithSpan, Tokenizer},
+};
+
+use super::archive::{ImportContent, check};
+
+const CONFIGS: &str = "config_info";
+const NAMESPACES: &str = "tenant_info";
+/// The columns for a dump that names none. Old versions lack the last one.
+const CONFIG_COLUMNS: &str = "id data_id group_id content md5 gmt_create gmt_modified src_user src_ip app_name tenant_id c_desc c_use \
+                              effect type c_schema encrypted_data_key";
+const NAMESPACE_COLUMNS: &str = "id kp tenant_id tenant_name tenant_desc create_source gmt_create gmt_modified";
+/// The words that can stand between the first word of a statement and its table.
+const MODIFIERS: [&str; 10] =
+    ["low_priority", "high_priority", "delayed", "ignore", "into", "from", "table", "if", "not", "exists"];
+/// The words that begin something else than a column in `CREATE TABLE`.
+const CONSTRAINTS: [&str; 8] = ["primary", "unique", "key", "index", "constraint", "fulltext", "foreign", "check"];
+
+type Tokens<'a> = &'a [TokenWithSpan];
+
+/// The values of a row, by column.
+struct DumpRow<'a> {
+    line: u64,
+    values: BTreeMap<&'a str, Tokens<'a>>,
+}
+
+/// What the statements so far have done.
+#[derive(Default)]
+struct DumpTables {
+    /// The columns of each table that the dump has created.
+    columns: BTreeMap<String, Vec<String>>,
+    /// Each with whether its tenant is empty. The default namespace has that tenant in Nacos 2, and `public` in Nacos
+    /// 3.
+    configs: BTreeMap<(ConfigKey, bool), Config>,
+    namespaces: BTreeMap<String, Namespace>,
+    ignored: Vec<String>,
+}
+
+/// Reads a dump. The configs of its default namespace go to `default_namespace`. An error names its line.
+pub(super) fn read(bytes: &[u8], default_namespace: &str) -> Result<ImportContent> {
+    let text = str::from_utf8(bytes).map_err(|error| {
+        let line = bytes[..error.valid_up_to()].split(|byte| *byte == b'\n').count();
+        anyhow!("line {line}: this is no text in UTF-8; dump only {CONFIGS} and {NAMESPACES}, in utf8mb4")
+    })?;
+    let tokens = Tokenizer::new(&MySqlDialect {}, text.trim_start_matches('\u{feff}'))
+        .with_unescape(false)
+        .tokenize_with_location();
+    let mut tokens = tokens.map_err(|error| anyhow!("line {}: {}", error.location.line, error.message))?;
+    tokens.retain(|token| !matches!(token.token, Token::Whitespace(_)));
+    let mut tables = DumpTables::default();
+    for statement in tokens.split(|token| token.token == Token::SemiColon).filter(|statement| !statement.is_empty()) {
+        tables.apply(statement, default_namespace)?;
+    }
+    Ok(tables.into_content(default_namespace))
+}
+
+/// The line of the dump in which the tokens begin, for messages. 0 if there are no tokens.
+fn line(tokens: Tokens<'_>) -> u64 {
+    tokens.first().map_or(0, |token| token.span.start.line)
+}
+
+/// The keyword or name at the start, in lower case. Empty if something else is there.
+fn word(tokens: Tokens<'_>) -> String {
+    match tokens.first().map(|first| &first.token) {
+        Some(Token::Word(word)) => word.value.to_lowercase(),
+        Some(Token::DoubleQuotedString(name)) => name.to_lowercase(),
+        _ => String::new(),
+    }
+}
+
+/// Takes the first token if it is the `expected` one.
+fn skip(tokens: &mut Tokens<'_>, expected: &Token) -> bool {
+    tokens.first().is_some_and(|first| first.token == *expected) && tokens.split_off_first().is_some()
+}
+
+/// Takes a list in parentheses, and returns its items. None if there is no whole one.
+fn list<'a>(tokens: &mut Tokens<'a>) -> Option<Vec<Tokens<'a>>> {
+    let mut items = Vec::new();
+    let mut start = 1;
+    let mut depth = 0;
+    for (index, token) in tokens.iter().enumerate() {
+        match (&token.token, depth) {
+            (Token::LParen, _) => depth += 1,
+            (_, 0) => break,
+            (Token::Comma | Token::RParen, 1) => {
+                items.push(&tokens[start..index]);
+                start = index + 1;
+                if token.token == Token::RParen {
+                    *tokens = &tokens[start..];
+                    return Some(items);
+                }
+            }
+            (Token::RParen, _) => depth -= 1,
+            _ => {}
+        }
+    }
+    None
+}
+
+/// The table of a statement, and the tokens after its name. None unless the table is `config_info` or `tenant_info`.
+fn table(statement: Tokens<'_>) -> Option<(String, Tokens<'_>)> {
+    let mut rest = statement.get(1..)?;
+    while MODIFIERS.contains(&word(rest).as_str()) {
+        rest = &rest[1..];
+    }
+    if rest.get(1).is_some_and(|second| second.token == Token::Period) {
+        rest = &rest[2..];
+    }
+    [CONFIGS, NAMESPACES].contains(&word(rest).as_str()).then(|| (word(rest), &rest[1..]))
+}
+
+/// The value of a string literal by the rules of MySQL. sqlparser 0.64 would turn `\a` and `\f` into control
+/// characters.
+fn unescape(literal: &str, quote: char) -> String {
+    let mut value = String::new();
+    let mut chars = literal.chars();
+    while let Some(c) = chars.next() {
+        let escaped = if c == '\\' || c == quote { chars.next() } else { None };
+        match escaped {
+            None => value.push(c),
+            Some('0') => value.push('\0'),
+            Some('b') => value.push('\x08'),
+            Some('n') => value.push('\n'),
+            Some('r') => value.push('\r'),
+            Some('t') => value.push('\t'),
+            Some('Z') => value.push('\x1a'),
+            Some(wildcard @ ('%' | '_')) => value.extend([c, wildcard]),
+            Some(other) => value.push(other),
+        }
+    }
+    value
+}
+
+impl DumpRow<'_> {
+    /// The value of a column. Empty if it is NULL or missing.
+    fn text(&self, column: &str) -> Result<String> {
+        let Some(value) = self.values.get(column) else { return Ok(String::new()) };
+        // A character set may come first, as in `_utf8mb4'text'`.
+        let literal = if word(value).starts_with('_') { &value[1..] } else { value };
+        let text = match Vec::from_iter(literal.iter().map(|token| &token.token))[..] {
+            [Token::SingleQuotedString(text) | Token::NationalStringLiteral(text)] => Some(unescape(text, '\'')),
+            [Token::DoubleQuotedString(text)] => Some(unescape(text, '"')),
+            [Token::Number(digits, _)] => Some(digits.clone()),
+            [Token::HexStringLiteral(digits)] => {
+                let byte = |at| u8::from_str_radix(digits.get(at..at + 2)?, 16).ok();
+                (0..digits.len())
+                    .step_by(2)
+                    .map(byte)
+                    .collect::<Option<_>>()
+                    .and_then(|bytes| String::from_utf8(bytes).ok())
+            }
+            [Token::Word(_)] if ["null", "default"].contains(&word(literal).as_str()) => Some(String::new()),
+            _ => None,
+        };
+        text.with_context(|| format!("{column} is no text in quotes"))
+    }
+}
+
+impl DumpTables {
+    /// Interprets one SQL statement: `CREATE` gives the columns, and `INSERT` or `REPLACE` add rows. Skips statements
+    /// for other tables, notes updates as ignored, and fails where configs could be misread.
+    fn apply(&mut self, mut statement: Tokens<'_>, default_namespace: &str) -> Result<()> {
+        // What is left of a comment that consists of dashes.
+        while skip(&mut statement, &Token::Minus) {}
+        let verb = word(statement);
+        let first_line = line(statement);
+        let is_insert =
+            |tokens: &Tokens<'_>| ["insert", "replace"].contains(&word(tokens).as_str()) && table(tokens).is_some();
+        if let Some(inner) = (1..statement.len()).map(|start| &statement[start..]).find(is_insert) {
+            bail!("line {}: the statement before this one lacks its semicolon", line(inner));
+        }
+        let Some((table, mut rest)) = table(statement) else { return Ok(()) };
+        let name = &statement[statement.len() - rest.len() - 1].token;
+        ensure!(
+            matches!(name, Token::Word(_)),
+            "line {first_line}: this is no dump of MySQL, so its backslashes would be misread"
+        );
+        match verb.as_str() {
+            "create" => {
+                let items =
+                    list(&mut rest).with_context(|| format!("line {first_line}: {table} has no list of columns"))?;
+                self.columns.insert(
+                    table,
+                    items.into_iter().map(word).filter(|name| !CONSTRAINTS.contains(&name.as_str())).collect(),
+                );
+            }
+            "insert" | "replace" => self.insert(statement, &table, rest, default_namespace)?,
+            "drop" | "truncate" | "delete" if table == CONFIGS && rest.is_empty() => {
+                ensure!(
+                    self.configs.is_empty(),
+                    "line {first_line}: this removes the configs before it; dump one database at a time"
+                );
+            }
+            "update" | "delete" => {
+                self.ignored.push(format!("line {first_line}: this {verb} of {table} is not applied"));
+            }
+            "drop" | "truncate" | "alter" | "lock" | "analyze" | "optimize" | "describe" => {}
+            _ => bail!("line {first_line}: this is no statement for {table}"),
+        }
+        Ok(())
+    }
+
+    /// Adds the rows of an `INSERT` or `REPLACE`. `rest` is what follows the name of the table. The columns come from
+    /// the statement, from an earlier `CREATE`, or else from the standard schema of Nacos.
+    fn insert(
+        &mut self,
+        statement: Tokens<'_>,
+        table: &str,
+        mut rest: Tokens<'_>,
+        default_namespace: &str,
+    ) -> Result<()> {
+        let named = list(&mut rest)
+            .map(|names| names.into_iter().map(word).collect())
+            .or_else(|| self.columns.get(table).cloned());
+        let optional = usize::from(named.is_none() && table == CONFIGS);
+        let usual = if table == CONFIGS { CONFIG_COLUMNS } else { NAMESPACE_COLUMNS };
+        let columns = named.unwrap_or_else(|| usual.split(' ').map(Into::into).collect());
+        let mut at = line(statement);
+        if word(rest) == "select" {
+            self.ignored.push(format!("line {at}: the rows that this query inserts into {table}"));
+            return Ok(());
+        }
+        ensure!(["values", "value"].contains(&word(rest).as_str()), "line {at}: VALUES is missing");
+        rest = &rest[1..];
+        let keeps_first = word(&statement[1..]) == "ignore";
+        loop {
+            at = at.max(line(rest));
+            let values = list(&mut rest).with_context(|| format!("line {at}: the row is incomplete"))?;
+            let found = values.len();
+            let expected = columns.len();
+            ensure!(
+                (expected - optional..=expected).contains(&found),
+                "line {at}: the row has {found} values for {expected} columns"
+            );
+            let row = DumpRow { line: at, values: columns.iter().map(String::as_str).zip(values).collect() };
+            let added = if table == CONFIGS {
+                self.add_config(&row, default_namespace, keeps_first)
+            } else {
+                self.add_namespace(&row)
+            };
+            added.with_context(|| format!("line {at}"))?;
+            if !skip(&mut rest, &Token::Comma) {
+                break;
+            }
+        }
+        // `ON DUPLICATE KEY UPDATE` may follow.
+        ensure!(rest.is_empty() || word(rest) == "on", "line {}: a comma or a semicolon is missing", line(rest));
+        Ok(())
+    }
+
+    /// Adds a row of `config_info`. It replaces an earlier row of the same config, unless `keeps_first` (`INSERT
+    /// IGNORE`). The MD5 and the syntax are not checked: dumps in project templates have wrong MD5s, and placeholders
+    /// of the type JSON.
+    fn add_config(&mut self, row: &DumpRow<'_>, default_namespace: &str, keeps_first: bool) -> Result<()> {
+        let tenant = row.text("tenant_id")?;
+        let content = row.text("content")?;
+        let line = row.line;
+        let namespace = if ["", DEFAULT_NAMESPACE].contains(&tenant.as_str()) { default_namespace } else { &tenant };
+        let key = ConfigKey::new(namespace, &row.text("group_id")?, &row.text("data_id")?)?;
+        ensure!(
+            row.text("encrypted_data_key")?.is_empty(),
+            "{key} is encrypted by a plugin; remove this row, and publish the config anew"
+        );
+        if content.is_empty() {
+            self.ignored.push(format!("line {line}: {key} is empty"));
+            return Ok(());
+        }
+        let optional = |column| row.text(column).map(|text| (!text.is_empty()).then(|| text.into()));
+        let format = ConfigFormat::named(&row.text("type")?).unwrap_or(ConfigFormat::of_file(&key.id));
+        let description = optional("c_desc")?.map(|whole: compact_str::CompactString| {
+            if whole.chars().count() > CONFIG_WORDS {
+                self.ignored.push(format!("line {line}: the description of {key} after {CONFIG_WORDS} characters"));
+            }
+            whole.chars().take(CONFIG_WORDS).collect()
+        });
+        let attributes =
+            ConfigAttributes { format, description, app: optional("app_name")?, ..ConfigAttributes::default() };
+        let config = Config::new(key.clone(), &content, attributes, ChangedBy::default());
+        check(&config)?;
+        let known = self.configs.entry((key.clone(), tenant.is_empty())).or_insert_with(|| config.clone());
+        if known.md5 != config.md5 && !keeps_first {
+            self.ignored.push(format!("the content that {key} had before line {line}"));
+            *known = config;
+        }
+        Ok(())
+    }
+
+    /// Adds a row of `tenant_info`. An illegal or blank name is replaced by the id.
+    fn add_namespace(&mut self, row: &DumpRow<'_>) -> Result<()> {
+        let id = row.text("tenant_id")?;
+        let name = row.text("tenant_name")?;
+        check_param(ParamName::Namespace, &id)?;
+        let is_illegal = check_param(ParamName::NamespaceName, &name).is_err();
+        if is_illegal {
+            self.ignored.push(format!("line {}: the illegal name of the namespace {id}", row.line));
+        }
+        let name = if is_illegal || name.trim().is_empty() { &id } else { &name }.into();
+        self.namespaces
+            .insert(id.clone(), Namespace { id: id.into(), name, description: Some(row.text("tenant_desc")?.into()) });
+        Ok(())
+    }
+
+    /// Returns the configs to import, and the namespaces that the dump defines or uses, except the default one. If a
+    /// config exists under a named and under the empty tenant, the named tenant wins.
+    fn into_content(self, default_namespace: &str) -> ImportContent {
+        let Self { configs, mut namespaces, mut ignored, .. } = self;
+        let mut configs: Vec<Config> = configs.into_values().collect();
+        configs.dedup_by(|empty_tenant, kept| {
+            let is_twin = empty_tenant.key == kept.key;
+            if is_twin && empty_tenant.md5 != kept.md5 {
+                ignored.push(format!("the other content that {} has under the empty tenant", kept.key));
+            }
+            is_twin
+        });
+        for id in configs.iter().map(|config| &config.key.namespace) {
+            namespaces.entry(id.to_string()).or_insert_with(|| Namespace {
+                id: id.clone(),
+                name: id.clone(),
+                description: None,
+            });
+        }
+        namespaces.retain(|id, _| !["", DEFAULT_NAMESPACE, default_namespace].contains(&id.trim()));
+        ImportContent { configs, namespaces: namespaces.into_values().collect(), ignored }
+    }
+}

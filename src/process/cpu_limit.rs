@@ -1,0 +1,76 @@
+//! Limits the CPU time of a process as a container does, but with signals, so that it needs no privileges.
+
+use std::{
+    sync::mpsc::{self, RecvTimeoutError::Timeout},
+    thread::{self, JoinHandle},
+    time::Duration,
+};
+
+use anyhow::{Context as _, Result};
+use rustix::process::{Pid, Signal, kill_process};
+
+use crate::ProcessStats;
+
+/// The default period of Linux's bandwidth control.
+const PERIOD: Duration = Duration::from_millis(100);
+/// How often the process is measured when it has nearly used its quota. What it overdraws is taken from the next
+/// period.
+const STEP: Duration = Duration::from_millis(2);
+
+/// Stops a process whenever it has used its quota, until the period ends. Dropping this lets it run freely again.
+pub struct CpuLimit {
+    stop: mpsc::SyncSender<()>,
+    thread: Option<JoinHandle<u64>>,
+}
+
+impl CpuLimit {
+    /// Allows a child of this process `cores` cores, for example 0.15. Fails without `/proc`.
+    pub fn start(pid: u32, cores: f64) -> Result<Self> {
+        let process = Pid::from_raw(pid.try_into()?).context("0 is no process id")?;
+        let mut before = ProcessStats::take(pid)?;
+        let quota = PERIOD.mul_f64(cores);
+        let (stop, stopped) = mpsc::sync_channel(1);
+        #[expect(clippy::disallowed_methods, reason = "the process runs in real time")]
+        let start = std::time::Instant::now();
+        let thread = thread::spawn(move || {
+            let mut used = Duration::ZERO;
+            let mut period_end = PERIOD;
+            let mut pause = STEP;
+            let mut throttled = 0;
+            // Signals fail only if the process has ended.
+            while stopped.recv_timeout(pause) == Err(Timeout)
+                && let Ok(now) = ProcessStats::take(pid)
+            {
+                used += now.cpu_since(&before);
+                before = now;
+                while start.elapsed() >= period_end {
+                    used = used.saturating_sub(quota);
+                    period_end += PERIOD;
+                }
+                pause = period_end.saturating_sub(start.elapsed());
+                if used < quota {
+                    let _ = kill_process(process, Signal::CONT);
+                    pause = pause.min(STEP.max(quota - used));
+                } else {
+                    throttled += u64::from(kill_process(process, Signal::STOP).is_ok());
+                }
+            }
+            let _ = kill_process(process, Signal::CONT);
+            throttled
+        });
+        Ok(Self { stop, thread: Some(thread) })
+    }
+
+    /// Ends the limit. Returns in how many periods the process was stopped.
+    pub fn lift(&mut self) -> u64 {
+        // The thread may have ended with the process.
+        let _ = self.stop.try_send(());
+        self.thread.take().and_then(|thread| thread.join().ok()).unwrap_or_default()
+    }
+}
+
+impl Drop for CpuLimit {
+    fn drop(&mut self) {
+        self.lift();
+    }
+}

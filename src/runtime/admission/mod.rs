@@ -1,0 +1,266 @@
+//! Admission control: divides the CPU time of a saturated node among its callers (decision 62).
+//!
+//! While the worker threads have idle moments, this module does nothing. When they have none, each connection needs a
+//! permit to be polled, and there is one permit for each worker. So requests wait in their sockets, and the tasks of
+//! the node itself find the run queue nearly empty. `scheduler.rs` decides who gets the next permit, and `queue.rs` has
+//! its fair queue.
+
+#[cfg(test)]
+mod admission_test;
+mod queue;
+mod scheduler;
+
+use std::{
+    future::poll_fn,
+    pin::{Pin, pin},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+    },
+    task::{Context, Poll, Wake, Waker},
+    time::Duration,
+};
+
+use futures_util::FutureExt as _;
+use roster_engine::node::Input;
+use rustix::time::{ClockId, clock_gettime};
+pub use scheduler::OverloadReport;
+use scheduler::Scheduler;
+use tokio::{
+    runtime::Handle,
+    sync::Notify,
+    time::{Instant, sleep},
+};
+
+use crate::{Party, Runtime, metrics::names};
+
+/// The node is saturated if no worker was idle for so many milliseconds.
+const BUSY_MILLIS: u64 = 40;
+/// How often a saturated node reviews its queues.
+const REVIEW_PERIOD: Duration = Duration::from_millis(250);
+/// Saturation ends after a period in which nobody has waited this long.
+const SHORT_DELAY: Duration = Duration::from_millis(10);
+
+/// The wait of [`TrafficClass::Bulk`] counts only up to this limit in the queue delay that is reported to the engine.
+const BULK_DELAY_LIMIT: Duration = Duration::from_secs(1);
+/// The [`TurnRequest::penalty`] of a new handshake. It is halved before each turn.
+const INITIAL_HANDSHAKE_PENALTY: Duration = Duration::from_millis(20);
+
+/// A kind of work. Each class has its own share of the time, and may use what the others leave.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, strum::EnumCount)]
+pub enum TrafficClass {
+    /// Connections within their budget: health checks, heartbeats, clients that have just returned, and people.
+    Quiet,
+    /// Connections that have used up their budget, but send little at a time.
+    Serial,
+    /// Connections with many requests, or a long one, in their socket.
+    Bulk,
+    /// Accepting connections, and TLS handshakes.
+    Handshake,
+}
+
+/// What decides how soon a job gets its turn.
+pub struct TurnRequest {
+    /// The kind of work.
+    pub class: TrafficClass,
+    /// Who is charged.
+    pub party: Party,
+    /// The CPU time that the other jobs of this class and party may each use first.
+    pub penalty: Duration,
+}
+
+/// Work for one caller, which a saturated node does in turns.
+pub trait Job {
+    /// The result of the work.
+    type Output;
+
+    /// Makes progress, like [`Future::poll`].
+    fn poll(&mut self, context: &mut Context<'_>) -> Poll<Self::Output>;
+
+    /// Called when the job begins to wait for a turn. The result decides its place in the queue.
+    fn enqueue(&mut self) -> TurnRequest;
+
+    /// Called when the job has got its permit, before it is polled.
+    fn begin_turn(&mut self, _class: TrafficClass) {}
+
+    /// Called after the turn, with the CPU time that the turn took.
+    fn end_turn(&mut self, _cost: Duration) {}
+}
+
+/// Makes a [`Job`] of a future that accepts connections or does a TLS handshake.
+struct HandshakeJob<'a, F> {
+    party: Party,
+    work: Pin<&'a mut F>,
+    /// Shrinks with each turn. Otherwise all handshakes of a burst would begin before one ends, and all would time out.
+    penalty: Duration,
+}
+
+impl<F: Future> Job for HandshakeJob<'_, F> {
+    type Output = F::Output;
+
+    fn poll(&mut self, context: &mut Context<'_>) -> Poll<F::Output> {
+        self.work.as_mut().poll(context)
+    }
+
+    fn enqueue(&mut self) -> TurnRequest {
+        self.penalty /= 2;
+        TurnRequest { class: TrafficClass::Handshake, party: self.party.clone(), penalty: self.penalty }
+    }
+}
+
+/// Records that a job can make progress. It is separate from the waker of the task, which the grant of a permit also
+/// wakes.
+#[derive(Default)]
+struct JobWaker(Notify);
+
+impl Wake for JobWaker {
+    fn wake(self: Arc<Self>) {
+        self.0.notify_one();
+    }
+}
+
+/// The admission control of a node.
+pub struct Admission {
+    is_saturated: AtomicBool,
+    became_saturated: Notify,
+    start: Instant,
+    /// When the workers are sampled next, in milliseconds since `start`.
+    next_sample: AtomicU64,
+    /// How often the workers had gone to sleep and woken up at the last sample.
+    parks: AtomicU64,
+    scheduler: Scheduler,
+}
+
+impl Default for Admission {
+    fn default() -> Self {
+        Self {
+            is_saturated: AtomicBool::new(false),
+            became_saturated: Notify::new(),
+            start: Instant::now(),
+            next_sample: AtomicU64::new(0),
+            parks: AtomicU64::new(u64::MAX),
+            scheduler: Scheduler::default(),
+        }
+    }
+}
+
+impl Admission {
+    /// Whether callers must take turns now.
+    pub fn is_saturated(&self) -> bool {
+        self.is_saturated.load(Relaxed)
+    }
+
+    /// How long callers wait, and who causes it. None unless they have been waiting noticeably for several seconds.
+    pub fn overload(&self) -> Option<OverloadReport> {
+        self.scheduler.overload()
+    }
+
+    /// Polls a job until it is done: freely while the node has idle time, and one permit at a time while it is
+    /// saturated. If this future is dropped, the same job can be run again.
+    pub async fn run<J: Job>(&self, job: &mut J) -> J::Output {
+        loop {
+            let freely =
+                poll_fn(
+                    |context| if self.detect_saturation() { Poll::Ready(None) } else { job.poll(context).map(Some) },
+                );
+            if let Some(output) = freely.await {
+                return output;
+            }
+            // Boxed, so that a connection needs this memory only while the node is saturated.
+            if let Some(output) = Box::pin(self.run_in_turns(job)).await {
+                return output;
+            }
+        }
+    }
+
+    /// Runs `work`, which accepts connections or does a TLS handshake, under admission control. Its CPU time is charged
+    /// to `party`.
+    pub async fn handshake<F: Future>(&self, party: Party, work: F) -> F::Output {
+        self.run(&mut HandshakeJob { party, work: pin!(work), penalty: INITIAL_HANDSHAKE_PENALTY }).await
+    }
+
+    /// Polls a job once for each permit, and charges the CPU time to its party. Returns `None` if the saturation ends
+    /// before the job does.
+    async fn run_in_turns<J: Job>(&self, job: &mut J) -> Option<J::Output> {
+        let woken = Arc::new(JobWaker::default());
+        let waker = Waker::from(woken.clone());
+        while self.is_saturated() {
+            let request = job.enqueue();
+            let class = request.class;
+            let permit = self.scheduler.acquire(request).await;
+            let before = thread_cpu_time();
+            job.begin_turn(class);
+            woken.0.notified().now_or_never();
+            let mut result = job.poll(&mut Context::from_waker(&waker));
+            // A connection wakes itself to send its responses. That must not take another turn.
+            if result.is_pending() && woken.0.notified().now_or_never().is_some() {
+                result = job.poll(&mut Context::from_waker(&waker));
+            }
+            let cost = thread_cpu_time().saturating_sub(before);
+            job.end_turn(cost);
+            if let Poll::Ready(output) = result {
+                permit.charge(cost);
+                return Some(output);
+            }
+            if permit.charge(cost) {
+                tokio::task::yield_now().await;
+            }
+            drop(permit);
+            woken.0.notified().await;
+        }
+        None
+    }
+
+    /// Returns whether the node is saturated. If a sample is due, first checks whether all workers have been busy since
+    /// the last sample.
+    ///
+    /// Connections call this themselves, because a separate task would wait behind them in the run queue.
+    fn detect_saturation(&self) -> bool {
+        let now = self.start.elapsed().as_millis() as u64;
+        let due = self.next_sample.load(Relaxed);
+        if now >= due && self.next_sample.compare_exchange(due, now + BUSY_MILLIS, Relaxed, Relaxed).is_ok() {
+            let workers = Handle::current().metrics();
+            // The count of a worker is odd while it sleeps.
+            let mut counts = (0..workers.num_workers()).map(|worker| workers.worker_park_unpark_count(worker));
+            let parks = counts.clone().sum();
+            if self.parks.swap(parks, Relaxed) == parks
+                && counts.all(|count| count % 2 == 0)
+                && !self.is_saturated.swap(true, Relaxed)
+            {
+                self.became_saturated.notify_one();
+            }
+        }
+        self.is_saturated()
+    }
+}
+
+/// The CPU time that this thread has used. Unlike elapsed time, it does not advance while the system throttles the
+/// process.
+fn thread_cpu_time() -> Duration {
+    clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
+}
+
+impl Runtime {
+    /// While the node is saturated, reports to the engine and the metrics how long callers wait, and ends the
+    /// saturation when the waits are short again. Never completes.
+    pub async fn monitor_saturation(self: Arc<Self>) {
+        let publish = |delay: Duration| {
+            metrics::gauge!(names::QUEUE_DELAY).set(delay.as_secs_f64());
+            // The long wait of a flood must not keep the dead instances of others listed.
+            let heartbeat_delay = self.admission.scheduler.small_request_delay().max(BULK_DELAY_LIMIT).min(delay);
+            let reply = self.handle(Input::QueueDelay(heartbeat_delay.as_millis() as u64));
+            debug_assert!(reply.is_ok(), "the node never refuses `Input::QueueDelay`");
+        };
+        loop {
+            publish(Duration::ZERO);
+            self.admission.became_saturated.notified().await;
+            let mut delay = SHORT_DELAY;
+            while delay >= SHORT_DELAY {
+                publish(delay);
+                sleep(REVIEW_PERIOD).await;
+                delay = self.admission.scheduler.review();
+            }
+            self.admission.is_saturated.store(false, Relaxed);
+        }
+    }
+}

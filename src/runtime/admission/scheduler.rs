@@ -1,0 +1,229 @@
+//! Hands out the permits of a saturated node: fairly between classes, then between parties, then between their
+//! connections.
+
+use std::{cmp::Reverse, collections::HashMap, time::Duration};
+
+use parking_lot::Mutex;
+use strum::EnumCount as _;
+use tokio::{runtime::Handle, sync::oneshot, time::Instant};
+
+use super::{SHORT_DELAY, TrafficClass, TurnRequest, queue::FlowQueue};
+use crate::Party;
+
+/// [`TrafficClass::Quiet`] gets so many times the share of each other class.
+const QUIET_WEIGHT: u32 = 4;
+/// After so much CPU time for callers, a worker looks at its sockets and timers, and runs all other tasks.
+const TIME_SLICE: Duration = Duration::from_micros(500);
+/// Overload is reported after so many more reviews with a noticeable delay than without.
+const OVERLOADED_REVIEWS: u32 = 12;
+const NOTICEABLE_DELAY: Duration = Duration::from_millis(100);
+/// How many parties a report names.
+const HEAVIEST: usize = 3;
+
+/// Why a node is slow.
+pub struct OverloadReport {
+    /// The longest recent wait for a turn.
+    pub delay: Duration,
+    /// The parties that have used the most CPU time in the last seconds, each with its share from 0 to 1. The heaviest
+    /// is first.
+    pub heaviest: Vec<(Party, f64)>,
+}
+
+#[derive(Default)]
+pub(super) struct Scheduler(Mutex<SchedulerState>);
+
+#[derive(Default)]
+struct SchedulerState {
+    /// Has one item for each waiter of a class.
+    classes: FlowQueue<TrafficClass, TrafficClass>,
+    parties: [FlowQueue<Party, Waiter>; TrafficClass::COUNT],
+    permits_in_use: usize,
+    used_of_slice: Duration,
+    /// The longest wait of each class since the last review.
+    longest_waits: [Duration; TrafficClass::COUNT],
+    /// The longest wait that the last review found.
+    delay: Duration,
+    /// The longest wait that the last review found in the classes other than [`TrafficClass::Bulk`].
+    small_request_delay: Duration,
+    overloaded_reviews: u32,
+    /// The recent CPU time of each party. It decays by a sixteenth with each review.
+    usage: HashMap<Party, Duration>,
+}
+
+struct Waiter {
+    since: Instant,
+    grant: oneshot::Sender<()>,
+}
+
+/// The right to use a worker. Dropping it passes it on.
+pub(super) struct WorkerPermit<'a> {
+    scheduler: &'a Scheduler,
+    class: TrafficClass,
+    party: Party,
+    /// None once the holder knows that it has the permit.
+    granted: Option<oneshot::Receiver<()>>,
+}
+
+impl Scheduler {
+    /// Waits in the fair queue for one of the permits, of which there is one per worker thread. Cancel safe: dropping
+    /// the future loses no permit.
+    pub(super) async fn acquire(&self, TurnRequest { class, party, penalty }: TurnRequest) -> WorkerPermit<'_> {
+        let granted = self.0.lock().enqueue(class, &party, penalty);
+        let mut permit = WorkerPermit { scheduler: self, class, party, granted };
+        if let Some(granted) = &mut permit.granted {
+            granted.await.expect("each waiter is granted a permit");
+        }
+        permit.granted = None;
+        permit
+    }
+
+    /// Ends a measuring period, and updates the statistics for overload reports. Returns the longest wait for a permit
+    /// since the last call, including waits that have not ended yet.
+    pub(super) fn review(&self) -> Duration {
+        let state = &mut *self.0.lock();
+        let mut waits = std::mem::take(&mut state.longest_waits);
+        for (wait, queue) in waits.iter_mut().zip(&mut state.parties) {
+            let oldest = queue.prune().map(|waiter| waiter.since).min();
+            *wait = oldest.map_or(*wait, |since| since.elapsed().max(*wait));
+        }
+        let of_bulk = std::mem::take(&mut waits[TrafficClass::Bulk as usize]);
+        state.small_request_delay = waits.into_iter().max().unwrap_or_default();
+        state.delay = state.small_request_delay.max(of_bulk);
+        if state.delay >= NOTICEABLE_DELAY {
+            state.overloaded_reviews = (state.overloaded_reviews + 1).min(2 * OVERLOADED_REVIEWS);
+        } else if state.delay >= SHORT_DELAY {
+            state.overloaded_reviews = state.overloaded_reviews.saturating_sub(1);
+        } else {
+            state.overloaded_reviews = 0;
+            state.usage = HashMap::default();
+        }
+        state.usage.retain(|_, used| {
+            *used -= *used / 16;
+            used.as_micros() > 0
+        });
+        state.delay
+    }
+
+    /// The longest wait for a permit that the last review found, ignoring [`TrafficClass::Bulk`].
+    pub(super) fn small_request_delay(&self) -> Duration {
+        self.0.lock().small_request_delay
+    }
+
+    /// Reports the current delay and the parties that use the most CPU time. Returns `None` unless the delay has been
+    /// noticeable for several seconds.
+    pub(super) fn overload(&self) -> Option<OverloadReport> {
+        let state = self.0.lock();
+        (state.overloaded_reviews >= OVERLOADED_REVIEWS).then(|| {
+            let mut all = Vec::from_iter(&state.usage);
+            let total = state.usage.values().sum();
+            all.sort_unstable_by_key(|(_, used)| Reverse(**used));
+            let shares = all.into_iter().map(|(party, used)| (party.clone(), used.div_duration_f64(total)));
+            OverloadReport { delay: state.delay, heaviest: shares.take(HEAVIEST).collect() }
+        })
+    }
+}
+
+impl SchedulerState {
+    /// Takes a free permit and returns `None`. If all permits are in use, queues the caller and returns a channel that
+    /// signals the grant.
+    fn enqueue(&mut self, class: TrafficClass, party: &Party, penalty: Duration) -> Option<oneshot::Receiver<()>> {
+        if self.permits_in_use < Handle::current().metrics().num_workers() {
+            self.permits_in_use += 1;
+            return None;
+        }
+        let (grant, granted) = oneshot::channel();
+        self.classes.push(class, Duration::ZERO, class);
+        self.parties[class as usize].push(party.clone(), penalty, Waiter { since: Instant::now(), grant });
+        Some(granted)
+    }
+
+    /// Passes a returned permit to the next waiter that has not given up, or frees it if nobody waits.
+    fn release(&mut self) {
+        while let Some(class) = self.classes.pop()
+            && let Some(waiter) = self.parties[class as usize].pop()
+        {
+            if waiter.grant.send(()).is_ok() {
+                let longest = &mut self.longest_waits[class as usize];
+                *longest = waiter.since.elapsed().max(*longest);
+                return;
+            }
+        }
+        self.permits_in_use -= 1;
+    }
+}
+
+impl WorkerPermit<'_> {
+    /// Charges the CPU time of a turn. Returns whether the time slice is used up: the holder must then yield before it
+    /// drops this.
+    pub(super) fn charge(&self, cost: Duration) -> bool {
+        let mut state = self.scheduler.0.lock();
+        state.classes.charge(&self.class, if self.class == TrafficClass::Quiet { cost / QUIET_WEIGHT } else { cost });
+        state.parties[self.class as usize].charge(&self.party, cost);
+        *state.usage.entry(self.party.clone()).or_default() += cost;
+        let used = state.used_of_slice + cost;
+        state.used_of_slice = if used < TIME_SLICE { used } else { Duration::ZERO };
+        used >= TIME_SLICE
+    }
+}
+
+impl Drop for WorkerPermit<'_> {
+    fn drop(&mut self) {
+        // Lock first. Otherwise a permit could be granted after `try_recv` but before the receiver is dropped, and be
+        // lost.
+        let mut state = self.scheduler.0.lock();
+        if self.granted.take().is_none_or(|mut granted| granted.try_recv().is_ok()) {
+            state.release();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
+
+    use super::{
+        TrafficClass::{Bulk, Quiet},
+        *,
+    };
+
+    fn user(name: &str) -> Party {
+        Party::User(name.into())
+    }
+
+    fn request(class: TrafficClass, name: &str) -> TurnRequest {
+        TurnRequest { class, party: user(name), penalty: Duration::ZERO }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn quiet_connections_and_other_users_overtake_a_flood() {
+        let scheduler = Scheduler::default();
+        let first = scheduler.acquire(request(Bulk, "flood")).await;
+        let all = [vec![(Bulk, "flood"); 100], vec![(Bulk, "other"), (Quiet, "flood")]].concat();
+        let mut waiting =
+            FuturesUnordered::from_iter(all.into_iter().map(|(class, name)| scheduler.acquire(request(class, name))));
+        assert!(waiting.next().now_or_never().is_none(), "the only worker is in use");
+        drop(first);
+        let mut order = Vec::new();
+        while let Some(permit) = waiting.next().await {
+            permit.charge(TIME_SLICE);
+            order.push((permit.class, permit.party.clone()));
+            tokio::time::advance(NOTICEABLE_DELAY).await;
+            scheduler.review();
+        }
+        assert_eq!(order[1..3], [(Quiet, user("flood")), (Bulk, user("other"))]);
+        assert_eq!(scheduler.overload().expect("overloaded").heaviest[0].0, user("flood"));
+        assert_eq!(scheduler.review(), Duration::ZERO);
+        assert!(scheduler.overload().is_none());
+    }
+
+    #[tokio::test]
+    async fn a_cancelled_wait_loses_no_permit() {
+        let scheduler = Scheduler::default();
+        let acquire = || scheduler.acquire(request(Bulk, "a")).boxed();
+        let (first, mut granted_too_late) = (acquire().await, acquire());
+        assert!(acquire().now_or_never().is_none() && (&mut granted_too_late).now_or_never().is_none());
+        drop((first, granted_too_late));
+        let next = acquire().now_or_never();
+        assert!(next.is_some() && acquire().now_or_never().is_none());
+    }
+}

@@ -1,0 +1,168 @@
+//! The load that one connection puts on a saturated node. It decides the class of the connection, and when its requests
+//! are refused.
+
+use std::time::Duration;
+
+use roster_model::{Millis, Tick};
+
+use super::AFTER_STALL_MILLIS;
+use crate::{Party, admission::TrafficClass};
+
+/// Limit for the bytes that one turn reads. It is enough for any usual request.
+const SMALL_READ: usize = 4 * 1024;
+/// Limit for the bytes that one turn of [`TrafficClass::Bulk`] reads.
+const BULK_READ: usize = 48 * 1024;
+/// A quiet connection uses one part in so many of a core, averaged over `BUDGET_MILLIS`. That is a few dozen requests a
+/// second.
+const BUDGET_RATIO: u32 = 1_000;
+const BUDGET_MILLIS: Millis = 5_000;
+/// Requests are refused when the backlog of their connection has lasted this long. SDKs give up after 3 s.
+const LATE_MILLIS: Millis = 2_000;
+/// Even then, so many are served in each turn. So a caller that waits for its answers is only slowed. A lower number
+/// would gain little, because most of the cost of a small request is in HTTP/2.
+const SERVED_WHEN_LATE: u32 = 32;
+/// The estimated CPU time for each byte of requests.
+const COST_PER_BYTE: Duration = Duration::from_nanos(100);
+/// How many registrations a client may repeat before they can be refused.
+const REPEATS: usize = 64;
+
+/// What admission control knows of one connection.
+#[derive(Debug, Default)]
+pub struct ConnectionLoad {
+    /// Who is charged. None until the node has answered a request that it trusts.
+    pub party: Option<Party>,
+    /// The CPU time of all its turns.
+    pub used: Duration,
+    /// When its budget is full again.
+    refilled: Tick,
+    /// Since when it has had input that waits.
+    backlog_since: Option<Tick>,
+    /// During a late turn: how many more requests are served.
+    served_when_late: Option<u32>,
+    /// Until then, the client may leave because this node was slow.
+    late_until: Tick,
+    registrations: usize,
+}
+
+impl ConnectionLoad {
+    /// Records that the connection begins to wait for a turn. Returns its traffic class, which depends on the `unread`
+    /// bytes in its socket and on its recent CPU time.
+    pub fn enqueue(&mut self, now: Tick, unread: usize) -> TrafficClass {
+        self.backlog_since.get_or_insert(now);
+        if unread > SMALL_READ {
+            TrafficClass::Bulk
+        } else if self.refilled > now + BUDGET_MILLIS {
+            TrafficClass::Serial
+        } else {
+            TrafficClass::Quiet
+        }
+    }
+
+    /// By how much CPU time the connection goes behind the others of its party: what it has used lately, and what it
+    /// asks for now.
+    pub fn penalty(&self, now: Tick, unread: usize) -> Duration {
+        let used = Duration::from_millis(self.refilled.since(now)) / BUDGET_RATIO;
+        used + COST_PER_BYTE * unread.min(BULK_READ) as u32
+    }
+
+    /// Starts a turn, and marks it as late if the backlog has lasted too long. Returns how many bytes the turn may
+    /// read.
+    ///
+    /// As in CoDel, the sign of overload is a queue that is never empty. Its length says little, because most of it is
+    /// in the client.
+    pub fn begin_turn(&mut self, now: Tick, class: TrafficClass, unread: usize) -> usize {
+        let limit = if class == TrafficClass::Bulk { BULK_READ } else { SMALL_READ };
+        if self.backlog_since.is_some_and(|since| now.since(since) >= LATE_MILLIS) {
+            self.served_when_late = Some(SERVED_WHEN_LATE);
+            self.late_until = now + AFTER_STALL_MILLIS;
+        }
+        self.backlog_since.take_if(|_| unread <= limit);
+        limit
+    }
+
+    /// Ends a turn, and charges its CPU time to the budget that decides whether the connection counts as quiet.
+    pub fn end_turn(&mut self, now: Tick, cost: Duration) {
+        self.refilled =
+            (self.refilled.max(now) + (cost * BUDGET_RATIO).as_millis() as Millis).min(now + 2 * BUDGET_MILLIS);
+        self.used += cost;
+        self.served_when_late = None;
+    }
+
+    /// Records that no input waits for a turn any more, because the node is no longer saturated.
+    pub fn end_backlog(&mut self) {
+        self.backlog_since = None;
+    }
+
+    /// Whether the connection waits for a turn. Its silence then says nothing about the client.
+    pub(super) fn has_backlog(&self) -> bool {
+        self.backlog_since.is_some()
+    }
+
+    /// Whether the input of the current turn has waited too long.
+    pub fn is_late(&self) -> bool {
+        self.served_when_late.is_some()
+    }
+
+    /// Whether this node has kept the connection waiting too long in the last seconds. A disconnect or a silence may
+    /// then be the fault of the node, not of the client.
+    pub(super) fn was_late(&self, now: Tick) -> bool {
+        now < self.late_until
+    }
+
+    /// Counts a query, and returns whether to refuse it to shed load. That happens only in a late turn, after its first
+    /// `SERVED_WHEN_LATE` requests.
+    pub fn sheds_query(&mut self) -> bool {
+        self.served_when_late.as_mut().is_some_and(|left| std::mem::replace(left, left.saturating_sub(1)) == 0)
+    }
+
+    /// Counts a registration, and returns whether to refuse it to shed load. The rule is that of [`Self::sheds_query`],
+    /// but applies only once the client has registered far more often than it has `publications`. So a client that
+    /// starts or reconnects is never refused.
+    pub fn sheds_registration(&mut self, publications: usize) -> bool {
+        self.registrations += 1;
+        self.registrations > 2 * publications + REPEATS && self.sheds_query()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_connection_is_quiet_while_it_keeps_to_its_budget() {
+        let mut load = ConnectionLoad::default();
+        let mut turn = |now, unread, micros| {
+            let class = load.enqueue(Tick(now), unread);
+            load.end_turn(Tick(now), Duration::from_micros(micros));
+            class
+        };
+        (0..200).for_each(|step| assert_eq!(turn(step * 500, 300, 100), TrafficClass::Quiet));
+        assert_eq!(turn(100_000, 300, 900_000), TrafficClass::Quiet);
+        assert_eq!(turn(101_000, 300, 0), TrafficClass::Serial);
+        assert_eq!(turn(105_000, 300, 0), TrafficClass::Quiet, "a debt is bounded");
+        assert_eq!(turn(105_000, 30_000, 0), TrafficClass::Bulk);
+    }
+
+    #[test]
+    fn only_a_standing_backlog_is_shed() {
+        let mut load = ConnectionLoad::default();
+        let refused =
+            [(0, 30_000), (1_200, 90_000), (2_400, 90_000), (3_600, 30_000), (4_800, 30_000)].map(|(now, unread)| {
+                let class = load.enqueue(Tick(now), unread);
+                load.begin_turn(Tick(now + 1_200), class, unread);
+                let refused = (0..SERVED_WHEN_LATE + 12).filter(|_| load.sheds_query()).count();
+                load.end_turn(Tick(now + 1_200), Duration::ZERO);
+                refused
+            });
+        assert_eq!(refused, [0, 0, 12, 12, 0]);
+    }
+
+    #[test]
+    fn a_returning_client_is_not_refused_however_late() {
+        let mut load = ConnectionLoad::default();
+        let class = load.enqueue(Tick(0), 90_000);
+        load.begin_turn(Tick(5_000), class, 90_000);
+        assert!(!(0..500).any(|published| load.sheds_registration(published)));
+        assert!((0..1_000).any(|_| load.sheds_registration(500)));
+    }
+}

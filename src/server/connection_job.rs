@@ -1,0 +1,116 @@
+//! Polls the HTTP connection of a client under admission control.
+
+use std::{
+    pin::Pin,
+    task::{Context, Poll},
+    time::Duration,
+};
+
+use futures_util::FutureExt as _;
+use roster_runtime::{
+    Clock, Party,
+    admission::{Job, TrafficClass, TurnRequest},
+    connection::Connection,
+};
+use tokio::{io::Interest, net::TcpStream, task::coop::unconstrained};
+
+use super::{coalesce::CoalescingStream, tls::ClientStream};
+
+/// A connection with the future of hyper that serves it.
+pub(super) struct ConnectionJob<'a, F> {
+    pub(super) serving: Pin<&'a mut F>,
+    stream: CoalescingStream<ClientStream>,
+    connection: &'a Connection,
+    clock: &'a Clock,
+    state: JobState,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum JobState {
+    Unrestricted,
+    BetweenTurns,
+    InTurn,
+    /// The client has given up waiting. Its requests are not read.
+    Abandoned,
+}
+
+impl<'a, F> ConnectionJob<'a, F> {
+    pub(super) fn new(
+        serving: Pin<&'a mut F>,
+        stream: CoalescingStream<ClientStream>,
+        connection: &'a Connection,
+        clock: &'a Clock,
+    ) -> Self {
+        Self { serving, stream, connection, clock, state: JobState::Unrestricted }
+    }
+
+    /// How many received bytes wait in the kernel's buffer of the socket. 0 if the system does not tell.
+    fn unread_bytes(&self) -> usize {
+        self.stream.inspect(|stream| rustix::io::ioctl_fionread(socket(stream))).map_or(0, |bytes| bytes as usize)
+    }
+}
+
+/// Whether the client has closed its side, even if its input is still unread.
+pub(super) fn has_client_closed(socket: &TcpStream) -> bool {
+    matches!(socket.ready(Interest::READABLE).now_or_never(), Some(Ok(ready)) if ready.is_read_closed())
+}
+
+/// The TCP socket under a plain or a TLS stream.
+fn socket(stream: &ClientStream) -> &TcpStream {
+    match stream {
+        ClientStream::Left(plain) => plain,
+        ClientStream::Right(tls) => tls.get_ref().0,
+    }
+}
+
+impl<F: Future> Job for ConnectionJob<'_, F> {
+    type Output = ();
+
+    /// Polls the connection, and sends what it wrote. Ready when the connection has ended.
+    fn poll(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        let served = match self.state {
+            JobState::Abandoned => return Poll::Ready(()),
+            // The read limit bounds a turn. Tokio's own limit would move requests into tasks, where nobody is charged
+            // for them.
+            JobState::InTurn => unconstrained(self.serving.as_mut()).poll_unpin(context),
+            JobState::Unrestricted | JobState::BetweenTurns => self.serving.as_mut().poll(context),
+        };
+        if self.state == JobState::BetweenTurns {
+            self.state = JobState::Unrestricted;
+            self.connection.load().end_backlog();
+        }
+        // After an error hyper does not shut the stream down. Its last message is sent if the socket takes it now.
+        let has_failed = matches!(self.stream.poll_send(context), Poll::Ready(Err(_)));
+        if served.is_ready() || has_failed { Poll::Ready(()) } else { Poll::Pending }
+    }
+
+    fn enqueue(&mut self) -> TurnRequest {
+        self.state = JobState::BetweenTurns;
+        let unread = self.unread_bytes();
+        let mut load = self.connection.load();
+        // New connections have their own share. So they neither wait behind the busy ones of their address, nor hold up
+        // the quiet ones.
+        let party = load.party.clone().unwrap_or(Party::Anonymous(self.connection.peer().ip().into()));
+        let now = self.clock.tick();
+        TurnRequest { class: load.enqueue(now, unread), party, penalty: load.penalty(now, unread) }
+    }
+
+    /// Limits how much this turn may read. Abandons the connection if the turn is late and the client has already
+    /// closed its side.
+    fn begin_turn(&mut self, class: TrafficClass) {
+        let unread = self.unread_bytes();
+        let mut load = self.connection.load();
+        self.stream.limit_reads(Some(load.begin_turn(self.clock.tick(), class, unread)));
+        self.state = if load.is_late() && self.stream.inspect(|stream| has_client_closed(socket(stream))) {
+            JobState::Abandoned
+        } else {
+            JobState::InTurn
+        };
+    }
+
+    fn end_turn(&mut self, cost: Duration) {
+        self.state = JobState::BetweenTurns;
+        self.stream.limit_reads(None);
+        self.connection.load().end_turn(self.clock.tick(), cost);
+    }
+}

@@ -1,0 +1,159 @@
+//! What refuses the last steps, and sources that are clusters, are old, or turn out to be Roster itself.
+
+use serde_json::{Value, json};
+
+use super::{Operator, Sides, copies::user, rehearsal::link, with_both_versions, with_versions};
+
+const AGENT: &str = "Nacos-Java-Client:v2.5.1";
+
+#[tokio::test]
+async fn finish_names_what_only_nacos_has() {
+    with_both_versions(&[], async |Sides { nacos, cli, .. }| {
+        nacos.state().publish("app", "first", &Value::Null);
+        cli.ok("migrate start URL", &["blockers: 0"]).await;
+        cli.ok("migrate switch-config", &[]).await;
+        nacos.change(|state| {
+            state.publish("mapping", "by Dubbo", &Value::Null);
+            for (tag, runs) in [("blue", true), ("red", true), ("red", false)] {
+                state.set_tag("app", tag, runs);
+            }
+        });
+        cli.refused("migrate finish --waive gray-releases", ":mapping: it was changed in Nacos").await;
+        cli.refused("migrate finish --waive configs", "gray release tag_blue cannot move").await;
+        cli.refused("migrate finish --waive everything", "the blockers are clients,").await;
+        for command in ["migrate status", "doctor"] {
+            cli.until(command, "gray-releases (blocks finish): 1 gray").await;
+        }
+
+        cli.ok("migrate switch-config --back", &[]).await;
+        cli.set_config("app --tag blue", "other").await;
+        cli.refused("migrate finish", "tag_blue").await;
+        cli.set_config("app --tag blue", "trial").await;
+        cli.until("migrate finish", "finished").await;
+        cli.ok("config get mapping", &["by Dubbo"]).await;
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn all_members_are_asked_for_their_clients() {
+    with_both_versions(&[], async |Sides { nacos, cli, .. }| {
+        let (second, third) = (nacos.add_member().await, nacos.add_member().await);
+        nacos.state().set_config_client(Some(third));
+        cli.ok("migrate start URL", &["clients on Nacos: 1"]).await;
+        cli.refused("migrate finish", "config-client").await;
+        cli.ok("migrate start URL URL URL", &["clients on Nacos: 1"]).await;
+        nacos.state().set_config_client(None);
+        nacos.state().end_member(second);
+        cli.refused("migrate finish --waive clients", "has 3 members, and one cannot be asked").await;
+        cli.ok("migrate finish --waive unchecked-clients", &[]).await;
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn abort_leaves_no_subscriber_without_providers() {
+    with_both_versions(&[], async |Sides { nacos, node, cli, .. }| {
+        nacos.change(|state| state.register("orders", json!({"port": 1})));
+        cli.ok("migrate start URL", &[]).await;
+        let gateway = node.connect(AGENT).await;
+        assert_eq!(gateway.subscribe("orders").await, [1].into());
+        cli.refused("migrate abort", "v2.5.1) reads public:DEFAULT_GROUP:orders").await;
+        drop(gateway);
+        node.ok("POST", "/nacos/v1/ns/instance?serviceName=db&ip=127.0.0.1&port=1&ephemeral=false", "").await;
+        cli.refused("migrate abort", "roster-data").await;
+        cli.until("migrate abort --waive roster-data", "aborted").await;
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn an_address_that_is_pointed_at_roster_is_not_followed() {
+    with_both_versions(&[], async |Sides { nacos, node, .. }| {
+        let port = roster_process::free_ports(1).expect("a free port")[0];
+        let (mut balancer, cli) = (link(port, nacos.port).await, Operator::new(node, port));
+        cli.ok("migrate start URL", &[]).await;
+        balancer.shutdown().await;
+        let _balancer = link(port, node.launch.port).await;
+        cli.status_says("leads to this cluster itself").await;
+        let cli = Operator { source_login: String::new(), ..cli };
+        for command in ["migrate finish", "migrate start URL", "site link west URL"] {
+            cli.refused(command, "leads to this cluster itself").await;
+        }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn the_end_of_a_member_freezes_exported_instances() {
+    with_both_versions(&[], async |sides| {
+        let (second, _third) = (sides.nacos.add_member().await, sides.nacos.add_member().await);
+        let (Sides { nacos, cli, .. }, provider) = (&*sides, sides.node.connect(AGENT).await);
+        provider.register("orders", 1).await;
+        cli.ok(&format!("migrate start URL 127.0.0.1:{second}"), &["exported: 1"]).await;
+        nacos.state().end_member(nacos.port);
+        for command in ["migrate status", "doctor", "instance drain orders 10.0.0.1:1"] {
+            cli.until(command, "frozen in Nacos until 20").await;
+        }
+        drop(provider);
+        nacos.state().members.insert(nacos.port, true);
+        cli.status_says("clients on Nacos: 0").await;
+        assert!(nacos.state().listed("orders").iter().any(|one| one["enabled"] == true));
+        nacos.state().expire_clients();
+        cli.until("migrate status --json", r#""frozenUntil":null"#).await;
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn unreadable_betas_are_one_note() {
+    with_both_versions(&[], async |Sides { nacos, cli, .. }| {
+        nacos.change(|state| {
+            ["a", "b"].iter().for_each(|name| state.publish(name, "text", &Value::Null));
+            state.fail("beta=true", usize::MAX, (200, r#"{"code":500,"message":"query beta data error","data":null}"#));
+        });
+        cli.ok("migrate start URL", &["differences: 1", "embedded storage"]).await;
+        cli.ok("migrate switch-config", &[]).await;
+        cli.refused("migrate finish", "unchecked-gray-releases").await;
+        cli.ok("migrate finish --waive unchecked-gray-releases", &[]).await;
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_login_that_fails_after_a_restart_is_repeated_soon() {
+    with_both_versions(&[], async |sides| {
+        let provider = sides.node.connect(AGENT).await;
+        provider.register("orders", 1).await;
+        sides.cli.ok("migrate start URL", &[]).await;
+        // With the pause for a wrong password, these would take minutes.
+        sides.nacos.change(|state| {
+            state.fail("/auth/login", 24, (500, ""));
+            state.restart_unnoticed();
+        });
+        sides.nacos_lists("orders", &[1]).await;
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn old_versions_move_with_their_names_but_without_their_factory_password() {
+    // The first is how 2.0.4 calls itself.
+    with_versions(["2.1.0-SNAPSHOT", "2.2.3"], &[], async |Sides { nacos, node, cli, .. }| {
+        nacos.change(|state| {
+            state.accounts[0] = vec![user("nacos", "nacos"), user("ann", "hers")];
+            state.accounts[1] = vec![json!({"role": "ROLE_ADMIN", "username": "nacos"})];
+            state.publish("shop.dev/SHOP/订单.yaml", "a: 1", &Value::Null);
+            state.register("shop.dev/SHOP/订单服务", json!({"port": 1}));
+        });
+        cli.ok("migrate start URL --read-only", &["imported: 1", "differences: 1", "factory password"]).await;
+        let users = node.ok("GET", "/nacos/v3/auth/user/list?pageNo=1&pageSize=9", "").await;
+        assert!(users.contains("ann") && !users.contains("nacos"), "{users}");
+        cli.ok("config get 订单.yaml --namespace shop.dev --group SHOP", &["a: 1"]).await;
+        cli.ok("instance list 订单服务 --namespace shop.dev --group SHOP", &["roster.origin=nacos"]).await;
+        cli.refused("migrate finish", "1 instances of Nacos").await;
+        nacos.state().deregister("shop.dev/SHOP/订单服务", 1);
+        cli.until("migrate finish", "finished").await;
+    })
+    .await;
+}
