@@ -237,7 +237,12 @@ impl Distro {
             let Some((number, ())) = self.takeovers.pop_due(now) else { break };
             due.extend(self.try_takeover(now, number, registry, members, &mut next));
         }
+        // The caller removes each instance under the lock, and one batch can have very many.
+        let mut removed_instances = 0;
         for _ in 0..limits::EXPIRED_PER_POLL {
+            if removed_instances >= limits::SYNC_INSTANCES {
+                break;
+            }
             let Some((number, mut lease)) = self.orphans.pop_due(now) else { break };
             let record = self.records.get(number);
             let owner = record.owner();
@@ -250,6 +255,8 @@ impl Distro {
                 self.orphans.add(number, lease, now + limits::REPAIR_MILLIS);
             } else if may_remove(location) {
                 self.counts.leases_over += 1;
+                let publisher = registry.publisher(location.0, location.1);
+                removed_instances += publisher.map_or(0, |publisher| publisher.instances().len());
                 let cause = lease.cause(owner);
                 due.push(LeaseAction::Gone(self.end_lease(now, number, cause.clone().into(), members), cause));
             } else {

@@ -16,22 +16,27 @@ impl Node {
     pub(super) fn disconnect(&mut self, now: Now, id: &ClientId, reason: CloseReason) {
         self.detect_pause(now);
         let Ok(client) = self.registry.connected(id) else { return };
-        if reason != CloseReason::ProxiedTransportBroke || self.registry.next_published(client, None).is_none() {
+        if reason != CloseReason::ProxiedTransportBroke {
             return self.remove_client(now, id, reason);
         }
-        if !self.proxy_outages.has_failed(id) {
+        let is_provider = self.registry.next_published(client, None).is_some();
+        if self.proxy_outages.claim_report(now.tick, id, is_provider) {
             for member in self.cluster().clone().peers.iter().filter_map(Peer::id) {
                 self.queue_message(member, Message::ConnectionBroke(id.clone()));
             }
         }
-        self.connection_broke(now, id, true);
+        self.connection_broke(now, id, is_provider);
+        if !is_provider {
+            self.remove_client(now, id, reason);
+        }
     }
 
-    /// Records a connection that broke behind a proxy, at this node (`is_local`) or at another one. If that shows that
-    /// the proxy has failed, its waiting local clients get a lease.
-    pub(super) fn connection_broke(&mut self, now: Now, id: &ClientId, is_local: bool) {
-        let Some(provider) = Provider::of(id, &self.registry) else { return };
-        for client in self.proxy_outages.record(now.tick, id, provider, is_local) {
+    /// Records a connection that broke behind a proxy, at this node or at another one. `waits` is true for a provider
+    /// of this node, whose removal waits for the verdict. If the proxy turns out to have failed, all its waiting
+    /// providers get a lease.
+    pub(super) fn connection_broke(&mut self, now: Now, id: &ClientId, waits: bool) {
+        let provider = Provider::of(id, &self.registry);
+        for client in self.proxy_outages.record(now.tick, id, provider, waits) {
             self.remove_client(now, &client, CloseReason::ProxyOutage);
         }
     }

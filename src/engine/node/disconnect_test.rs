@@ -94,6 +94,65 @@ fn providers_that_lose_their_proxy_together_are_held_whatever_their_nodes() {
 }
 
 #[test]
+fn many_subscribers_that_lose_their_proxy_keep_its_only_provider_listed() {
+    for (subscribers, listed) in [(6, 0), (20, 1)] {
+        let mut nodes = with_providers(&[(0, "s", 1)]);
+        close(&mut nodes, 0, 1, CloseReason::ProxiedTransportBroke);
+        for port in 100..100 + subscribers {
+            let index = usize::from(port % 3);
+            connect(&mut nodes, index, port);
+            close(&mut nodes, index, port, CloseReason::ProxiedTransportBroke);
+        }
+        nodes.pass(1_000);
+        assert_eq!(nodes.counts("s"), [listed; 3], "{subscribers} subscribers");
+    }
+}
+
+#[test]
+fn subscribers_that_come_and_go_do_not_prolong_an_outage() {
+    let mut nodes = with_providers(&[(0, "held", 1), (0, "held", 2), (0, "s", 3)]);
+    close(&mut nodes, 0, 1, CloseReason::ProxiedTransportBroke);
+    close(&mut nodes, 0, 2, CloseReason::ProxiedTransportBroke);
+    for port in 100..120 {
+        connect(&mut nodes, 0, port);
+        close(&mut nodes, 0, port, CloseReason::ProxiedTransportBroke);
+        nodes.pass(100);
+    }
+    close(&mut nodes, 0, 3, CloseReason::ProxiedTransportBroke);
+    nodes.pass(500 - SETTINGS.push.window);
+    assert_eq!([nodes.counts("held"), nodes.counts("s")], [[2; 3], [0; 3]]);
+}
+
+#[test]
+fn an_outage_lasts_at_all_nodes_while_the_proxy_closes_connections_slowly() {
+    let mut providers = Vec::from_iter((1..=20).map(|port| (0, "s", port)));
+    providers.push((1, "s", 21));
+    let mut nodes = with_providers(&providers);
+    for port in 1..=20 {
+        close(&mut nodes, 0, port, CloseReason::ProxiedTransportBroke);
+        nodes.pass(100);
+    }
+    close(&mut nodes, 1, 21, CloseReason::ProxiedTransportBroke);
+    nodes.pass(1_000);
+    assert_eq!(nodes.counts("s"), [21; 3]);
+}
+
+#[test]
+fn a_journal_does_not_revive_an_expired_instance_if_the_network_comes_up_late() {
+    let mut nodes = with_providers(&[(0, "s", 1)]);
+    nodes.keep(0);
+    nodes.kill(0);
+    nodes.pass(4 * LEASE);
+    nodes.run(0);
+    nodes.cut(0, 1);
+    nodes.cut(0, 2);
+    nodes.pass(10_000);
+    nodes.mend();
+    nodes.pass(3_000);
+    assert_eq!(nodes.counts("s"), [0; 3]);
+}
+
+#[test]
 fn a_deregistration_ends_a_hold_at_once() {
     for (index, registers_first) in [(0, true), (1, true), (0, false), (1, false)] {
         let mut nodes = with_providers(&[(0, "s", 1), (0, "s", 2)]);

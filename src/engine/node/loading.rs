@@ -133,12 +133,20 @@ impl Node {
 
     /// Whether the journal may be replayed: all serving members have sent their data, and the others were reached. So nodes that
     /// start together serve with the data of all their journals.
+    ///
+    /// While no member is known to serve, a replay gives each publication a full lease. That is wrong if a silent member
+    /// did serve, and only the network of this node is late. So a silent member is awaited for the first half of
+    /// `loading_limit`. The second half is left for exchanging journals with the other starting nodes.
     fn may_replay_journal(&self, now: Tick) -> bool {
-        let Some(Loading { grace_until, journal: Some(journal), .. }) = &self.loading else { return false };
+        let Some(Loading { until, grace_until, journal: Some(journal) }) = &self.loading else { return false };
+        let awaits_silent = !self.others_serve() && until.is_none_or(|until| now + self.loading_limit / 2 < until);
+        let is_absent = |member: &Member| {
+            if awaits_silent { self.members.can_serve_without(member) } else { member.is_unreachable() }
+        };
         let is_met = |member: &Member| match member.peer.phase {
             Phase::Serving => member.has_all.is_some() || now >= *grace_until && self.members.can_serve_without(member),
             Phase::Loading | Phase::Leaving => {
-                member.contact() != Contact::Unknown || now >= *grace_until && member.is_unreachable()
+                member.contact() != Contact::Unknown || now >= *grace_until && is_absent(member)
             }
         };
         journal.is_replaying || self.members.all.iter().all(is_met)

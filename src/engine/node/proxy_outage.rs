@@ -3,6 +3,9 @@
 //! A node sees the same broken connection in both cases. The difference is that a failed proxy breaks the connections of several
 //! providers at once. So the node waits a moment before it removes the instances of the first one. The other providers may be
 //! connected to other nodes, which report their broken connections to this one.
+//!
+//! A proxy may also carry one provider and many subscribers. Subscribers come and go all the time, so their connections
+//! show an outage only if very many break together.
 
 use compact_str::CompactString;
 use roster_model::{ClientId, Millis, Tick};
@@ -11,10 +14,13 @@ use crate::{registry::Registry, task::DelayedTasks};
 
 /// How long the node waits for a second provider. With the sync window and the push window, it must stay below half a second.
 const CORRELATION_MILLIS: Millis = 250;
-/// An outage ends when no connection has broken for so long.
+/// An outage ends when no connection of a provider has broken for so long.
 const OUTAGE_MILLIS: Millis = 1_000;
 /// The most connections over which one process is expected to publish.
 const CONNECTIONS_PER_PROCESS: usize = 8;
+/// So many broken connections show an outage, even if they publish nothing. One process has fewer, including those for
+/// configs.
+const OUTAGE_CONNECTIONS: usize = 2 * CONNECTIONS_PER_PROCESS;
 
 /// What identifies the process behind a connection. The protocol has no id for it.
 #[derive(Debug)]
@@ -54,14 +60,22 @@ impl Provider {
     }
 }
 
+/// The connections that have just broken behind one proxy.
+#[derive(Debug, Default)]
+struct BrokenConnections {
+    /// How many there are, including those that publish nothing.
+    count: usize,
+    providers: Vec<Provider>,
+    /// The providers at this node. They are removed unless the proxy turns out to have failed.
+    waiting: Vec<ClientId>,
+}
+
 #[derive(Debug)]
 enum ProxyState {
-    /// So far, all broken connections can be of one process. `waiting` are those at this node.
-    Suspect {
-        providers: Vec<Provider>,
-        waiting: Vec<ClientId>,
-    },
-    Failed,
+    /// So far, the broken connections do not show an outage.
+    Suspect(BrokenConnections),
+    /// `reported` is when the outage began, or when this node last told the others of a broken connection.
+    Failed { reported: Tick },
 }
 
 /// The proxies behind which connections have just broken, by their IP address.
@@ -69,30 +83,55 @@ enum ProxyState {
 pub(super) struct ProxyOutages(DelayedTasks<CompactString, ProxyState>);
 
 impl ProxyOutages {
-    /// Whether the proxy of a client is known to have failed.
-    pub(super) fn has_failed(&self, client: &ClientId) -> bool {
-        matches!(self.0.get(client.host_port().0.into()), Some(ProxyState::Failed))
+    /// Whether the other nodes must be told that this local connection broke. If so, the caller must tell them.
+    ///
+    /// Once an outage is known, only one provider in each [`CORRELATION_MILLIS`] is reported. That is enough to keep
+    /// the outage from ending at the other nodes while a proxy closes its connections one after the other.
+    pub(super) fn claim_report(&mut self, now: Tick, client: &ClientId, is_provider: bool) -> bool {
+        let Some(ProxyState::Failed { reported }) = self.0.get_mut(client.host_port().0.into()) else { return true };
+        let is_due = is_provider && now.since(*reported) >= CORRELATION_MILLIS;
+        if is_due {
+            *reported = now;
+        }
+        is_due
     }
 
-    /// Records a connection that broke behind a proxy, at this node (`is_local`) or at another one. The proxy counts as
-    /// failed once connections of different processes have broken. Then this returns the local clients that waited for
-    /// the verdict, including this one, and otherwise nothing.
-    pub(super) fn record(&mut self, now: Tick, client: &ClientId, provider: Provider, is_local: bool) -> Vec<ClientId> {
+    /// Records a connection that broke behind a proxy. `provider` is `None` if it publishes nothing, and `waits` is
+    /// true for a provider of this node.
+    ///
+    /// The proxy counts as failed once the connections of different providers, or very many of any kind, have broken.
+    /// Then this returns the providers that waited for the verdict, including this one, and otherwise nothing.
+    pub(super) fn record(
+        &mut self,
+        now: Tick,
+        client: &ClientId,
+        provider: Option<Provider>,
+        waits: bool,
+    ) -> Vec<ClientId> {
         let proxy = CompactString::from(client.host_port().0);
-        let due = self.0.due(proxy.clone()).unwrap_or(now + CORRELATION_MILLIS);
-        let (mut providers, mut waiting, has_failed) = match self.0.remove(proxy.clone()) {
-            Some(ProxyState::Suspect { providers, waiting }) => (providers, waiting, false),
-            known => (Vec::new(), Vec::new(), known.is_some()),
+        let mut due = self.0.due(proxy.clone()).unwrap_or(now + CORRELATION_MILLIS);
+        let mut broken = match self.0.remove(proxy.clone()) {
+            Some(failed @ ProxyState::Failed { .. }) => {
+                // The usual coming and going of subscribers must not prolong an outage for ever.
+                self.0.add(proxy, failed, if provider.is_some() { now + OUTAGE_MILLIS } else { due });
+                return Vec::from_iter(waits.then(|| client.clone()));
+            }
+            Some(ProxyState::Suspect(broken)) => broken,
+            None => BrokenConnections::default(),
         };
-        if is_local {
-            waiting.push(client.clone());
+        broken.count += 1;
+        broken.waiting.extend(waits.then(|| client.clone()));
+        let is_other_process = provider.as_ref().is_some_and(|provider| !provider.may_share_process(&broken.providers));
+        if is_other_process || broken.count >= OUTAGE_CONNECTIONS {
+            self.0.add(proxy, ProxyState::Failed { reported: now }, now + OUTAGE_MILLIS);
+            return broken.waiting;
         }
-        if has_failed || !provider.may_share_process(&providers) {
-            self.0.add(proxy, ProxyState::Failed, now + OUTAGE_MILLIS);
-            return waiting;
+        if provider.is_some() && broken.providers.is_empty() {
+            // The first provider gets the whole wait, even if a subscriber left just before.
+            due = now + CORRELATION_MILLIS;
         }
-        providers.push(provider);
-        self.0.add(proxy, ProxyState::Suspect { providers, waiting }, due);
+        broken.providers.extend(provider);
+        self.0.add(proxy, ProxyState::Suspect(broken), due);
         Vec::new()
     }
 
@@ -100,8 +139,8 @@ impl ProxyOutages {
     /// broke behind it: they are dead. The result may be empty although more timers are due.
     pub(super) fn pop_dead(&mut self, now: Tick) -> Vec<ClientId> {
         match self.0.pop_due(now) {
-            Some((_, ProxyState::Suspect { waiting, .. })) => waiting,
-            Some((_, ProxyState::Failed)) | None => Vec::new(),
+            Some((_, ProxyState::Suspect(broken))) => broken.waiting,
+            Some((_, ProxyState::Failed { .. })) | None => Vec::new(),
         }
     }
 

@@ -98,11 +98,15 @@ impl Registry {
     }
 
     /// The services with a selector that a client subscribes to. It gets other instances there if its own labels
-    /// change.
+    /// change. Empty once the client has disconnected, so that removing its publications does not scan its
+    /// subscriptions for each of them.
     pub(crate) fn selecting(&self, client: ClientNo) -> Vec<ServiceNo> {
         let Some(client) = self.clients.get(client.0 as usize).filter(|_| !self.selecting.is_empty()) else {
             return Vec::new();
         };
+        if self.connected(&client.id) != Ok(client.number) {
+            return Vec::new();
+        }
         let subscribes = client.lock().subscribes.clone();
         if subscribes.len() < self.selecting.len() {
             subscribes.iter().filter(|service| self.selecting.contains(service)).collect()
