@@ -294,7 +294,7 @@ impl Authorizer {
     pub async fn check_password(&self, user: &str, password: &str, from: IpAddr) -> Result<Session, AuthError> {
         let rules = self.rules();
         let hash = rules.password(user);
-        if self.passwords.check(self.runtime.clock().tick(), from, user, password, hash).await? {
+        if self.passwords.check(from, user, password, hash).await? {
             Ok(Session { user: user.into(), password: hash.map(Session::fingerprint), token: None })
         } else {
             Err(AuthError::NoLogin)

@@ -9,16 +9,13 @@ use argon2::{
 use compact_str::CompactString;
 use parking_lot::Mutex;
 use ring::hmac;
-use roster_model::{Millis, Tick, limits};
+use roster_model::limits;
 use roster_runtime::{FairQueue, KeyedLock, Party, Turn, admission::Admission};
 use thiserror::Error;
 use tokio::time::{Instant, timeout_at};
 
 /// Longest password, in bytes. Nacos has the same limit, because bcrypt ignores all further bytes.
 pub(crate) const PASSWORD_BYTES: usize = 72;
-/// How long a checked password is remembered. The Node SDK sends its password with each request, and a check takes tens
-/// of milliseconds of CPU time.
-const CACHE_MILLIS: Millis = 5 * 60_000;
 /// The maximum number of checked passwords that are remembered.
 const MAX_CACHED_CHECKS: usize = 10_000;
 /// Shortest password that the console and the command line set, in characters. The API of Nacos accepts any.
@@ -61,12 +58,16 @@ pub fn check_new_password(password: &str) -> Result<(), PasswordError> {
 /// Identifies a login and the hash that it was checked against.
 type LoginDigest = [u8; 32];
 
-/// Checks passwords, and remembers the results for a while.
+/// Checks passwords, and remembers the results. The Node SDK sends its password with each request, and a check takes
+/// tens of milliseconds of CPU time.
+///
+/// A result never expires, because its key includes the stored hash. So a user who has logged in once never waits
+/// behind a flood of wrong logins, even if that comes from the same proxy.
 pub(crate) struct Passwords {
     /// A random key for the fingerprints. So the memory of this process contains no password that can be guessed
     /// offline.
     key: hmac::Key,
-    checked: Arc<Mutex<HashMap<LoginDigest, (bool, Tick)>>>,
+    checked: Arc<Mutex<HashMap<LoginDigest, bool>>>,
     /// One password is checked at a time. Addresses take turns, and within an address the names of users do.
     queue: FairQueue,
     admission: Arc<Admission>,
@@ -86,7 +87,6 @@ impl Passwords {
     /// does not come in time.
     pub(crate) async fn check(
         &self,
-        now: Tick,
         from: IpAddr,
         user: &str,
         password: &str,
@@ -96,7 +96,7 @@ impl Passwords {
             return Ok(false);
         }
         let fingerprint = self.fingerprint([hash.unwrap_or(DUMMY_HASH), user, password]);
-        if let Some(is_right) = self.remembered(now, &fingerprint) {
+        if let Some(is_right) = self.remembered(&fingerprint) {
             return Ok(is_right);
         }
         let deadline = Instant::now() + QUEUE_TIMEOUT;
@@ -104,11 +104,11 @@ impl Passwords {
             timeout_at(deadline, self.names.lock((from, user.into()))).await.map_err(|_| PasswordError::Busy)?;
         // After a restart many clients send the same password at the same time. The first check is enough for all of
         // them, so those behind it in either queue look for its result again.
-        if let Some(is_right) = self.remembered(now, &fingerprint) {
+        if let Some(is_right) = self.remembered(&fingerprint) {
             return Ok(is_right);
         }
         let turn = self.turn(Party::Anonymous(from.into()), deadline).await;
-        if let Some(is_right) = self.remembered(now, &fingerprint) {
+        if let Some(is_right) = self.remembered(&fingerprint) {
             return Ok(is_right);
         }
         let is_known = hash.is_some();
@@ -123,12 +123,12 @@ impl Passwords {
             // Before the turn ends, and even if the caller has gone, so that nobody repeats this check.
             let mut checked = checked.lock();
             if checked.len() >= MAX_CACHED_CHECKS {
-                checked.retain(|_, (is_right, until)| *is_right && *until > now);
+                checked.retain(|_, is_right| *is_right);
             }
             if checked.len() >= MAX_CACHED_CHECKS {
                 checked.clear();
             }
-            checked.insert(fingerprint, (is_right, now + CACHE_MILLIS));
+            checked.insert(fingerprint, is_right);
             // Right passwords need no throttle: there is only one for each user, and it is remembered.
             if !is_right {
                 throttle(&admission, turn, began.elapsed());
@@ -164,9 +164,9 @@ impl Passwords {
         std::array::from_fn(|at| tag.as_ref()[at])
     }
 
-    /// Whether an earlier check found this password right. `None` if no result is cached, or it has expired.
-    fn remembered(&self, now: Tick, fingerprint: &LoginDigest) -> Option<bool> {
-        self.checked.lock().get(fingerprint).filter(|(_, until)| *until > now).map(|(is_right, _)| *is_right)
+    /// Whether an earlier check found this password right. `None` if no result is cached.
+    fn remembered(&self, fingerprint: &LoginDigest) -> Option<bool> {
+        self.checked.lock().get(fingerprint).copied()
     }
 
     /// Waits for the exclusive turn to compute a password hash. Fails with `Busy` at the deadline.
@@ -223,11 +223,11 @@ mod tests {
     async fn wrong_logins_do_not_keep_other_addresses_and_names_waiting() {
         for (from, name) in [(IpAddr::from([127, 0, 0, 2]), "ann"), (HERE, "bob")] {
             let passwords = Passwords::new(&[1; 32], Arc::default());
-            let guess = async |number: u8| passwords.check(Tick(0), HERE, "ann", &number.to_string(), None).await;
+            let guess = async |number: u8| passwords.check(HERE, "ann", &number.to_string(), None).await;
             tokio::select! {
                 biased;
                 _ = futures_util::future::join_all((0..10).map(guess)) => panic!("{name} waited for all guesses"),
-                _ = passwords.check(Tick(0), from, name, "pass", None) => {}
+                _ = passwords.check(from, name, "pass", None) => {}
             }
         }
     }
@@ -236,7 +236,7 @@ mod tests {
     async fn a_login_that_has_just_been_checked_does_not_wait_for_a_turn() {
         let passwords = Passwords::new(&[1; 32], Arc::default());
         let hash = hash_password("pass").expect("hashed");
-        let login = || passwords.check(Tick(0), HERE, "ann", "pass", Some(&hash));
+        let login = || passwords.check(HERE, "ann", "pass", Some(&hash));
         // Another caller gets the turn after the first login, and keeps it.
         let other = passwords.queue.turn(Party::Address(HERE.into()));
         let began = Instant::now();
@@ -250,9 +250,9 @@ mod tests {
         let hash = passwords.hash(Party::Address(HERE.into()), "pass").await.expect("hashed");
         // The second time the result is remembered.
         for _ in 0..2 {
-            assert_eq!(passwords.check(Tick(0), HERE, "ann", "pass", Some(&hash)).await, Ok(true));
-            assert_eq!(passwords.check(Tick(0), HERE, "ann", "Pass", Some(&hash)).await, Ok(false));
-            assert_eq!(passwords.check(Tick(0), HERE, "ann", "pass", None).await, Ok(false));
+            assert_eq!(passwords.check(HERE, "ann", "pass", Some(&hash)).await, Ok(true));
+            assert_eq!(passwords.check(HERE, "ann", "Pass", Some(&hash)).await, Ok(false));
+            assert_eq!(passwords.check(HERE, "ann", "pass", None).await, Ok(false));
         }
         assert_eq!(passwords.checked.lock().len(), 3);
         let other = passwords.hash(Party::Address(HERE.into()), "pass").await.expect("hashed");
@@ -267,7 +267,7 @@ mod tests {
         let mut checks = tokio::task::JoinSet::new();
         for _ in 0..500 {
             let (passwords, hash) = (passwords.clone(), hash.clone());
-            checks.spawn(async move { passwords.check(Tick(0), HERE, "ann", "pass", Some(&hash)).await });
+            checks.spawn(async move { passwords.check(HERE, "ann", "pass", Some(&hash)).await });
         }
         assert!(checks.join_all().await.iter().all(|checked| *checked == Ok(true)));
     }
@@ -277,8 +277,8 @@ mod tests {
         // The hash of `nacos` in the database that Nacos comes with.
         let hash = "$2a$10$EuWPZHzz32dJN7jexM34MOeYirDdFAZm2kuWj7VEOJhhZkDrxfvUu";
         let passwords = Passwords::new(&[1; 32], Arc::default());
-        assert_eq!(passwords.check(Tick(0), HERE, "ann", "nacos", Some(hash)).await, Ok(true));
-        assert_eq!(passwords.check(Tick(0), HERE, "ann", "nacos1", Some(hash)).await, Ok(false));
+        assert_eq!(passwords.check(HERE, "ann", "nacos", Some(hash)).await, Ok(true));
+        assert_eq!(passwords.check(HERE, "ann", "nacos1", Some(hash)).await, Ok(false));
     }
 
     #[tokio::test]

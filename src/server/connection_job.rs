@@ -1,6 +1,7 @@
 //! Polls the HTTP connection of a client under admission control.
 
 use std::{
+    future::poll_fn,
     pin::Pin,
     task::{Context, Poll},
     time::Duration,
@@ -8,8 +9,8 @@ use std::{
 
 use futures_util::FutureExt as _;
 use roster_runtime::{
-    Clock, Party,
-    admission::{Job, TrafficClass, TurnRequest},
+    Clock, Party, Runtime,
+    admission::{Job, TrafficClass, TurnRequest, thread_cpu_time},
     connection::Connection,
 };
 use tokio::{io::Interest, net::TcpStream, task::coop::unconstrained};
@@ -50,6 +51,39 @@ impl<'a, F> ConnectionJob<'a, F> {
     }
 }
 
+/// Who is charged for the work of a connection.
+///
+/// New connections have their own share. So they neither wait behind the busy ones of their address, nor hold up the
+/// quiet ones.
+fn party_of(connection: &Connection) -> Party {
+    connection.load().party.clone().unwrap_or(Party::Anonymous(connection.peer().ip().into()))
+}
+
+/// Runs an HTTP/2 request, and charges its connection for the work that it does outside the connection's turns.
+///
+/// A request that has to wait, for example for the rest of a large body, goes on in a task of its own. That task needs
+/// no permit, because it may hold locks for which others wait. Its caller pays with later turns instead.
+pub(super) async fn charge_after_turn<F: Future>(
+    runtime: &Runtime,
+    connection: &Connection,
+    mut request: Pin<&mut F>,
+) -> F::Output {
+    let mut is_in_turn = true;
+    poll_fn(|context| {
+        if std::mem::take(&mut is_in_turn) || !runtime.admission().is_saturated() {
+            return request.as_mut().poll(context);
+        }
+        let before = thread_cpu_time();
+        let result = request.as_mut().poll(context);
+        let cost = thread_cpu_time().saturating_sub(before);
+        let class = connection.load().class;
+        connection.load().charge(runtime.clock().tick(), cost);
+        runtime.admission().charge(class, &party_of(connection), cost);
+        result
+    })
+    .await
+}
+
 /// Whether the client has closed its side, even if its input is still unread.
 pub(super) fn has_client_closed(socket: &TcpStream) -> bool {
     matches!(socket.ready(Interest::READABLE).now_or_never(), Some(Ok(ready)) if ready.is_read_closed())
@@ -87,10 +121,8 @@ impl<F: Future> Job for ConnectionJob<'_, F> {
     fn enqueue(&mut self) -> TurnRequest {
         self.state = JobState::BetweenTurns;
         let unread = self.unread_bytes();
+        let party = party_of(self.connection);
         let mut load = self.connection.load();
-        // New connections have their own share. So they neither wait behind the busy ones of their address, nor hold up
-        // the quiet ones.
-        let party = load.party.clone().unwrap_or(Party::Anonymous(self.connection.peer().ip().into()));
         let now = self.clock.tick();
         TurnRequest { class: load.enqueue(now, unread), party, penalty: load.penalty(now, unread) }
     }

@@ -37,7 +37,7 @@ use rustix::process::{Resource, getrlimit};
 use tower::{Layer, ServiceExt, service_fn as tower_fn};
 use tower_http::cors::CorsLayer;
 
-use super::connection_job::ConnectionJob;
+use super::connection_job::{ConnectionJob, charge_after_turn};
 use crate::server::{
     coalesce::CoalescingStream, executor::EagerExecutor, settings::ServerSettings, tls::ClientStream,
     unread_body::ReadToEnd,
@@ -131,9 +131,16 @@ impl App {
             let app = app.clone();
             let shared = context.clone();
             // hyper moves the future several times.
-            Box::pin(
-                async move { Ok::<_, Infallible>(app.account_response(app.answer(request, &shared).await, &shared)) },
-            )
+            Box::pin(async move {
+                let is_http2 = request.version() == Version::HTTP_2;
+                let answer = pin!(app.answer(request, &shared));
+                let response = if is_http2 {
+                    charge_after_turn(app.connections.runtime(), &shared.connection, answer).await
+                } else {
+                    answer.await
+                };
+                Ok::<_, Infallible>(app.account_response(response, &shared))
+            })
         });
         let stream = CoalescingStream::new(stream);
         let serving = pin!(self.builder.serve_connection(TokioIo::new(stream.clone()), service));

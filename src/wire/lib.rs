@@ -41,7 +41,7 @@ pub use error::{RequestError, ResponseShape};
 pub use fuzzy_watch::{FuzzyWatchParams, FuzzyWatchRequest, notify_name_changed, notify_names};
 pub use instance::decode_listed_instance;
 pub use push::{ack, client_detection, connect_reset, notify_subscriber, setup_ack};
-pub use request::{InstanceOperation, PersistentInstanceOperation, Request, decode};
+pub use request::{InstanceOperation, PersistentInstanceOperation, Request, decode, may_deregister};
 pub use request_type::RequestType;
 pub use response::{Body, batch_registered, deregistered, done, registered, server_check, service_list, service_view};
 pub use service_info::{EncodedList, HostJson, ServiceInfo, append_as_healthy, encode_host, room_for_hosts};

@@ -28,11 +28,23 @@ pub(super) struct JavaClient {
     /// Set from the timeout of a request until a health check passes. Meanwhile the SDK fails requests without sending
     /// them.
     is_unhealthy: AtomicBool,
+    is_at_first_node: AtomicBool,
 }
 
 impl JavaClient {
     pub(super) fn new(number: usize, service: String) -> Arc<Self> {
-        Arc::new(Self { number, service, connection: watch::Sender::new(None), is_unhealthy: false.into() })
+        Arc::new(Self {
+            number,
+            service,
+            connection: watch::Sender::new(None),
+            is_unhealthy: false.into(),
+            is_at_first_node: false.into(),
+        })
+    }
+
+    /// Whether the client's latest connection is to the first of its nodes, which is the one that gets overloaded.
+    pub(super) fn is_at_first_node(&self) -> bool {
+        self.is_at_first_node.load(Relaxed)
     }
 
     /// Keeps the client connected, and moves to the next node when the connection fails. After each connect it
@@ -43,7 +55,7 @@ impl JavaClient {
         subscribed: &'static str,
         on_push: PushCallback,
     ) {
-        for node in nodes.iter().cycle().skip(self.number) {
+        for (index, node) in nodes.iter().enumerate().cycle().skip(self.number) {
             let connecting = NacosClient::connect_as(JAVA_AGENT, node, Arc::default(), on_push.clone());
             let Ok(Ok(client)) = timeout(TIMEOUT, connecting).await else {
                 sleep(RECONNECT_PAUSE).await;
@@ -51,6 +63,7 @@ impl JavaClient {
             };
             let client = Arc::new(client);
             self.is_unhealthy.store(false, Relaxed);
+            self.is_at_first_node.store(index == 0, Relaxed);
             self.connection.send_replace(Some(client.clone()));
             let redo = async {
                 sleep(REDO_PERIOD.mul_f64(self.number as f64 * 0.618 % 1.0)).await;

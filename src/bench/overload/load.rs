@@ -40,7 +40,8 @@ impl RequestMix {
 pub(super) struct LoadSample {
     pub(super) sent: u64,
     pub(super) sent_late: u64,
-    /// How many succeeded within the timeout of the client.
+    /// How many the first node answered with success within the timeout of the client. A client that has moved must
+    /// not add the spare capacity of another node.
     pub(super) in_time: u64,
     /// From when each request was due until it ended. A failure counts as a timeout at least.
     latencies: Vec<Duration>,
@@ -85,7 +86,7 @@ impl OpenLoop {
                     let is_done = mix.send(&client, number + round).await;
                     let latency = if is_done { due.elapsed() } else { due.elapsed().max(TIMEOUT) };
                     let mut sample = sample.lock();
-                    sample.in_time += u64::from(latency < TIMEOUT);
+                    sample.in_time += u64::from(latency < TIMEOUT && client.is_at_first_node());
                     sample.latencies.push(latency);
                 });
                 tokio::task::coop::consume_budget().await;

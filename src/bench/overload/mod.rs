@@ -10,7 +10,7 @@ mod observer;
 
 use std::{path::PathBuf, process::ExitCode, sync::Arc, time::Duration};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use clap::ValueEnum;
 use futures_util::{StreamExt as _, stream};
 use reqwest::Method;
@@ -192,7 +192,9 @@ impl OverloadScenario {
         }
         retry(async || {
             let list = admin.call(0, Method::GET, &format!("/nacos/v1/ns/instance/list?serviceName={WATCHED}")).await?;
-            ensure!(count_healthy(&list) == watched.len() + args.witness.len(), "not all providers have registered");
+            let providers = watched.len() + args.witness.len();
+            ensure!(count_healthy(&list) == providers, "not all providers have registered");
+            ensure!(observer.count_witnesses_with(providers) == args.witness.len(), "a witness has no complete list");
             Ok(())
         })
         .await?;
@@ -229,7 +231,13 @@ impl OverloadScenario {
             }
             OverloadCause::Logins => {
                 let log_in = async |number: u64| drop(self.admin.log_in(0, &format!("guest-{number}")).await);
-                let _ = timeout(args.duration, stream::iter(0..).for_each_concurrent(64, &log_in)).await;
+                let guests = timeout(args.duration, stream::iter(0..).for_each_concurrent(64, &log_in));
+                let known_user = async {
+                    sleep(args.duration / 2).await;
+                    self.admin.log_in(0, "shop").await
+                };
+                let (_, token) = tokio::join!(guests, known_user);
+                token.context("a known user cannot log in during the flood of logins")?;
             }
             OverloadCause::Reconnects => {
                 let end = Instant::now() + args.duration;

@@ -1,6 +1,11 @@
 //! Watches for what overload must never cause: missing instances, nodes that are declared down, and elections.
 
-use std::{collections::BTreeSet, process::Stdio, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    process::Stdio,
+    sync::Arc,
+    time::Duration,
+};
 
 use anyhow::{Context as _, Result};
 use parking_lot::Mutex;
@@ -24,6 +29,8 @@ pub(super) struct Observations {
     pub(super) down: BTreeSet<String>,
     /// The Raft terms.
     pub(super) terms: BTreeSet<u64>,
+    /// The length of the latest list of each subscribing witness, by its command.
+    pub(super) witness_lists: BTreeMap<String, usize>,
 }
 
 #[derive(Clone, Default)]
@@ -36,6 +43,11 @@ impl OverloadObserver {
         let mut seen = self.0.lock();
         let terms = seen.terms.last().into_iter().copied().collect();
         std::mem::replace(&mut seen, Observations { terms, ..Observations::default() })
+    }
+
+    /// How many witnesses have most recently printed a list with this many instances.
+    pub(super) fn count_witnesses_with(&self, instances: usize) -> usize {
+        self.0.lock().witness_lists.values().filter(|listed| **listed == instances).count()
     }
 
     /// Records the length of a received list. Only the minimum is kept, because it shows whether instances went
@@ -88,11 +100,14 @@ impl OverloadObserver {
         program.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).kill_on_drop(true);
         let mut child = program.spawn().with_context(|| format!("cannot start {command}"))?;
         let mut lines = BufReader::new(child.stdout.take().expect("it is piped")).lines();
+        let command = command.to_owned();
         Ok(async move {
             let _running = child;
             while let Ok(Some(line)) = lines.next_line().await {
                 if let Some(list) = line.strip_prefix("LIST ") {
-                    observer.listed(list.split(',').filter(|instance| !instance.ends_with(['!', '-'])).count());
+                    let healthy = list.split(',').filter(|instance| !instance.ends_with(['!', '-'])).count();
+                    observer.listed(healthy);
+                    observer.0.lock().witness_lists.insert(command.clone(), healthy);
                 }
             }
         })

@@ -47,9 +47,10 @@ const BULK_DELAY_LIMIT: Duration = Duration::from_secs(1);
 const INITIAL_HANDSHAKE_PENALTY: Duration = Duration::from_millis(20);
 
 /// A kind of work. Each class has its own share of the time, and may use what the others leave.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, strum::EnumCount)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, strum::EnumCount)]
 pub enum TrafficClass {
     /// Connections within their budget: health checks, heartbeats, clients that have just returned, and people.
+    #[default]
     Quiet,
     /// Connections that have used up their budget, but send little at a time.
     Serial,
@@ -179,6 +180,11 @@ impl Admission {
         self.run(&mut HandshakeJob { party, work: pin!(work), penalty: INITIAL_HANDSHAKE_PENALTY }).await
     }
 
+    /// Charges CPU time that `party` has used outside a turn, so that its next turns come later.
+    pub fn charge(&self, class: TrafficClass, party: &Party, cost: Duration) {
+        self.scheduler.charge(class, party, cost);
+    }
+
     /// Polls a job once for each permit, and charges the CPU time to its party. Returns `None` if the saturation ends
     /// before the job does.
     async fn run_in_turns<J: Job>(&self, job: &mut J) -> Option<J::Output> {
@@ -236,7 +242,7 @@ impl Admission {
 
 /// The CPU time that this thread has used. Unlike elapsed time, it does not advance while the system throttles the
 /// process.
-fn thread_cpu_time() -> Duration {
+pub fn thread_cpu_time() -> Duration {
     clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
 }
 

@@ -77,6 +77,11 @@ impl Scheduler {
         permit
     }
 
+    /// Charges CPU time that a party has used without a permit.
+    pub(super) fn charge(&self, class: TrafficClass, party: &Party, cost: Duration) {
+        self.0.lock().charge(class, party, cost);
+    }
+
     /// Ends a measuring period, and updates the statistics for overload reports. Returns the longest wait for a permit
     /// since the last call, including waits that have not ended yet.
     pub(super) fn review(&self) -> Duration {
@@ -137,6 +142,13 @@ impl SchedulerState {
         Some(granted)
     }
 
+    /// Adds `cost` to the CPU time of a class and a party, which moves both back in their queues.
+    fn charge(&mut self, class: TrafficClass, party: &Party, cost: Duration) {
+        self.classes.charge(&class, if class == TrafficClass::Quiet { cost / QUIET_WEIGHT } else { cost });
+        self.parties[class as usize].charge(party, cost);
+        *self.usage.entry(party.clone()).or_default() += cost;
+    }
+
     /// Passes a returned permit to the next waiter that has not given up, or frees it if nobody waits.
     fn release(&mut self) {
         while let Some(class) = self.classes.pop()
@@ -157,9 +169,7 @@ impl WorkerPermit<'_> {
     /// drops this.
     pub(super) fn charge(&self, cost: Duration) -> bool {
         let mut state = self.scheduler.0.lock();
-        state.classes.charge(&self.class, if self.class == TrafficClass::Quiet { cost / QUIET_WEIGHT } else { cost });
-        state.parties[self.class as usize].charge(&self.party, cost);
-        *state.usage.entry(self.party.clone()).or_default() += cost;
+        state.charge(self.class, &self.party, cost);
         let used = state.used_of_slice + cost;
         state.used_of_slice = if used < TIME_SLICE { used } else { Duration::ZERO };
         used >= TIME_SLICE
@@ -214,6 +224,18 @@ mod tests {
         assert_eq!(scheduler.overload().expect("overloaded").heaviest[0].0, user("flood"));
         assert_eq!(scheduler.review(), Duration::ZERO);
         assert!(scheduler.overload().is_none());
+    }
+
+    #[tokio::test]
+    async fn work_without_a_permit_delays_the_next_turns_of_its_party() {
+        let scheduler = Scheduler::default();
+        let first = scheduler.acquire(request(Bulk, "flood")).await;
+        let mut flood = scheduler.acquire(request(Bulk, "flood")).boxed();
+        let mut other = scheduler.acquire(request(Bulk, "other")).boxed();
+        assert!((&mut flood).now_or_never().is_none() && (&mut other).now_or_never().is_none());
+        scheduler.charge(Bulk, &user("flood"), TIME_SLICE);
+        drop(first);
+        assert!((&mut flood).now_or_never().is_none() && other.now_or_never().is_some());
     }
 
     #[tokio::test]

@@ -33,6 +33,8 @@ pub struct ConnectionLoad {
     pub party: Option<Party>,
     /// The CPU time of all its turns.
     pub used: Duration,
+    /// The class of its latest turn.
+    pub class: TrafficClass,
     /// When its budget is full again.
     refilled: Tick,
     /// Since when it has had input that waits.
@@ -41,6 +43,7 @@ pub struct ConnectionLoad {
     served_when_late: Option<u32>,
     /// Until then, the client may leave because this node was slow.
     late_until: Tick,
+    /// How many registrations it has sent since the node became saturated.
     registrations: usize,
 }
 
@@ -71,6 +74,7 @@ impl ConnectionLoad {
     /// As in CoDel, the sign of overload is a queue that is never empty. Its length says little, because most of it is
     /// in the client.
     pub fn begin_turn(&mut self, now: Tick, class: TrafficClass, unread: usize) -> usize {
+        self.class = class;
         let limit = if class == TrafficClass::Bulk { BULK_READ } else { SMALL_READ };
         if self.backlog_since.is_some_and(|since| now.since(since) >= LATE_MILLIS) {
             self.served_when_late = Some(SERVED_WHEN_LATE);
@@ -80,17 +84,23 @@ impl ConnectionLoad {
         limit
     }
 
-    /// Ends a turn, and charges its CPU time to the budget that decides whether the connection counts as quiet.
+    /// Ends a turn, and charges its CPU time.
     pub fn end_turn(&mut self, now: Tick, cost: Duration) {
+        self.charge(now, cost);
+        self.served_when_late = None;
+    }
+
+    /// Charges CPU time to the budget that decides whether the connection counts as quiet.
+    pub fn charge(&mut self, now: Tick, cost: Duration) {
         self.refilled =
             (self.refilled.max(now) + (cost * BUDGET_RATIO).as_millis() as Millis).min(now + 2 * BUDGET_MILLIS);
         self.used += cost;
-        self.served_when_late = None;
     }
 
     /// Records that no input waits for a turn any more, because the node is no longer saturated.
     pub fn end_backlog(&mut self) {
         self.backlog_since = None;
+        self.registrations = 0;
     }
 
     /// Whether the connection waits for a turn. Its silence then says nothing about the client.
@@ -164,5 +174,7 @@ mod tests {
         load.begin_turn(Tick(5_000), class, 90_000);
         assert!(!(0..500).any(|published| load.sheds_registration(published)));
         assert!((0..1_000).any(|_| load.sheds_registration(500)));
+        load.end_backlog();
+        assert!(!load.sheds_registration(500), "an earlier overload is forgotten");
     }
 }

@@ -68,7 +68,7 @@ impl UnaryService {
         if let Some(rules) = &rules {
             connection.login().rules.get_or_insert_with(|| rules.clone());
         }
-        let mut answer = match (over_budget.or_else(|| self.shed(kind?, connection)), kind) {
+        let mut answer = match (over_budget.or_else(|| self.shed(kind?, connection, body_of(&payload))), kind) {
             (Some(error), _) => Err(overloaded(kind, connection, error)),
             (_, Some(kind)) => self.answer(kind, &principal, connection, &payload).await,
             (_, None) => Err(RequestError::state(302, "RequestHandler Not Found")),
@@ -90,10 +90,12 @@ impl UnaryService {
 
     /// Load shedding: on a saturated node, returns the error for a query or registration that has waited too long and
     /// that the client can do without. Runs before the JSON is decoded. `None` means that the request is served.
-    fn shed(&self, kind: RequestType, connection: &Connection) -> Option<BudgetError> {
+    fn shed(&self, kind: RequestType, connection: &Connection, body: &[u8]) -> Option<BudgetError> {
         let is_shed = self.runtime().admission().is_saturated()
             && match kind {
                 RequestType::ServiceQuery => connection.load().sheds_query(),
+                // Not all SDKs repeat a refused deregistration, so its instance would stay listed.
+                RequestType::Instance if wire::may_deregister(body) => false,
                 RequestType::Instance | RequestType::BatchInstance => {
                     let publications = self.runtime().reader().views().count_publications(connection.id());
                     connection.load().sheds_registration(publications)
@@ -152,9 +154,8 @@ impl UnaryService {
         if !connection.wait_registered(now, self.connections.settings().setup_hold).await {
             return Err(RequestError::state(301, "Connection is unregistered."));
         }
-        let body = payload.body.as_ref().map_or(&[][..], |body| &body.value);
         let headers = payload.metadata.as_ref().map(|metadata| &metadata.headers);
-        let request = authorization::authorize(principal, connection, kind, body)?;
+        let request = authorization::authorize(principal, connection, kind, body_of(payload))?;
         request.check_metadata(self.connections.settings().metadata)?;
         connection.touch(now);
         if reads(&request) {
@@ -305,6 +306,11 @@ impl UnaryService {
     pub(crate) fn handle(&self, input: Input) -> Result<Reply, RequestError> {
         self.connections.runtime().handle(input).map_err(|rejection| refusal(&rejection))
     }
+}
+
+/// The JSON of a request. Empty if the payload has no body.
+fn body_of(payload: &Payload) -> &[u8] {
+    payload.body.as_ref().map_or(&[], |body| &body.value)
 }
 
 /// The error 503 for a request that is refused for lack of memory, or shed under load. It has the response type of the
