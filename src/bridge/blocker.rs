@@ -50,7 +50,7 @@ pub enum BlockerKind {
     Accounts,
     /// Any other persistent value is not copied.
     NotCopied,
-    /// Not all members of Nacos have named their clients.
+    /// Not all members of Nacos have named all their clients.
     UncheckedClients,
     /// Not all nodes of Roster have named their subscribers.
     UncheckedSubscribers,

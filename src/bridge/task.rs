@@ -269,6 +269,11 @@ impl BridgeTask {
         }
     }
 
+    /// The differences that [`Self::record`] has last stored for a subject.
+    pub(super) fn recorded(&self, subject: impl Display) -> Vec<Difference> {
+        self.differences.lock().get(&subject.to_string()).cloned().unwrap_or_default()
+    }
+
     /// The time since the origin last answered. It includes the age that stale data had when this task took over.
     fn age(&self) -> Millis {
         let (at, age) = *self.last_contact.lock();

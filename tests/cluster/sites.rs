@@ -222,6 +222,15 @@ async fn all_protocols_get_the_reserve_in_one_step_and_return() {
     let refusal = run(&east, "site unlink west", &[]).await.expect_err("callers depend on it");
     assert!(refusal.contains(AGENT) && refusal.contains("(xDS) reads"), "{refusal}");
     run(&east, &format!("site link west {} --services other:*:*", west.address), &[]).await.expect_err("the same");
+    let same = format!("site link west {}", west.address);
+    for (words, env) in [
+        (format!("{same} --budget 1"), &[][..]),
+        (same, &[("ROSTER_SOURCE_LOGIN", "other:password")][..]),
+        ("site link west 127.0.0.1:1".to_owned(), &[][..]),
+    ] {
+        let refusal = run(&east, &words, env).await.expect_err("it may import less");
+        assert!(refusal.contains("is not safe now"), "{words}: {refusal}");
+    }
     for command in ["site status", "doctor", "service losses"] {
         eventually(command, async || run(&east, command, &[]).await.unwrap_or_else(|said| said).contains("failover"))
             .await;
@@ -360,7 +369,7 @@ async fn large_services_are_replaced_without_a_gap_and_stay_within_the_budget() 
     let sizes: BTreeSet<_> = subscriber.lists().iter().map(Ports::len).collect();
     assert_eq!(sizes.first(), Some(&100));
 
-    link(&east, &west.address, "--budget 150 --hold 0s").await;
+    link(&east, &west.address, "--budget 150 --hold 0s --waive subscribers").await;
     status(&east, "imported", 150).await;
     eventually("the rest goes", async || east.ports("orders").await.is_some_and(|ports| ports.len() == 150)).await;
     assert!(site(&east, "status").await.contains("budget: is used up"));

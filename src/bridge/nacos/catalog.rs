@@ -1,7 +1,10 @@
 //! Reads namespaces, services and instances. Pushes would not do: they lack disabled instances, and may hide bad
 //! health.
 
-use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::{
+    collections::BTreeSet,
+    hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
+};
 
 use compact_str::CompactString;
 use roster_model::{
@@ -15,7 +18,8 @@ use super::responses::{
     SourceCluster, SourceHealth, SourceNamespace,
 };
 use crate::{
-    nacos::{Dialect, MAX_LIST_ENTRIES, NacosServer},
+    blocker::{BlockerKind, Difference},
+    nacos::{Dialect, MAX_LIST_ENTRIES, NacosServer, skipped_entries},
     remote::BridgeError,
 };
 
@@ -136,23 +140,28 @@ impl NacosServer {
     }
 
     /// Lists the services of a namespace with their instance counts, and adds illegal names to `faults`. Paging may
-    /// skip entries, so a missing service is not necessarily deleted.
+    /// skip entries, which is a fault too, so a missing service is not necessarily deleted.
     pub(super) async fn services(
         &self,
         namespace: &str,
-        faults: &mut Vec<String>,
+        faults: &mut Vec<Difference>,
     ) -> Result<Vec<(ServiceKey, InstanceCounts)>, BridgeError> {
         let mut all = Vec::new();
-        let mut take = |ServiceEntry { name, group_name, ip_count, healthy_instance_count }| match ServiceKey::new(
-            namespace,
-            &group_name,
-            &name,
-        ) {
-            Ok(key) => all.push((key, (ip_count, healthy_instance_count))),
-            Err(error) => faults.push(format!("the service {name:.128} of {namespace} cannot move: {error}")),
+        let mut names = BTreeSet::new();
+        let mut take = |ServiceEntry { name, group_name, ip_count, healthy_instance_count }| {
+            match ServiceKey::new(namespace, &group_name, &name) {
+                Ok(key) => all.push((key, (ip_count, healthy_instance_count))),
+                Err(error) => {
+                    let why = format!("the service {name:.128} of {namespace} cannot move: {error}");
+                    faults.push(BlockerKind::NotCopied.because(why));
+                }
+            }
+            names.insert((group_name, name));
         };
         let path = self.pick("/v1/ns/catalog/services", "/v3/admin/ns/service/list");
-        self.pages(path, &[("namespaceId", namespace), ("withInstances", "false")], 1_000, &mut take).await?;
+        let params = [("namespaceId", namespace), ("withInstances", "false")];
+        let count = self.pages(path, &params, 1_000, &mut take).await?;
+        faults.extend(skipped_entries("services", namespace, names.len(), count));
         Ok(all)
     }
 

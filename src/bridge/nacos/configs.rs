@@ -1,6 +1,9 @@
 //! Reads and writes configs. It reads no text as a client does, because that gives the old text after a write.
 
-use std::{collections::BTreeMap, time::UNIX_EPOCH};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::UNIX_EPOCH,
+};
 
 use compact_str::CompactString;
 use reqwest::Method;
@@ -14,7 +17,8 @@ use super::responses::{
     ConfigDetail, ConfigEntry, GrayRule, NumberOrText, Page, SourceAttributes, SourceChange, SourceHistoryEntry,
 };
 use crate::{
-    nacos::{Dialect, NacosServer, connection::NacosConnection},
+    blocker::{BlockerKind, Difference},
+    nacos::{Dialect, NacosServer, connection::NacosConnection, skipped_entries},
     remote::BridgeError,
 };
 
@@ -96,30 +100,35 @@ impl NacosServer {
     }
 
     /// Lists the configs of a namespace (`*` for all) with their MD5, and adds illegal names to `faults`. Paging may
-    /// skip entries, so a missing config is not necessarily deleted.
+    /// skip entries, which is a fault too, so a missing config is not necessarily deleted.
     pub(super) async fn configs(
         &self,
         namespace: &str,
-        faults: &mut Vec<String>,
+        faults: &mut Vec<Difference>,
     ) -> Result<BTreeMap<ConfigKey, CompactString>, BridgeError> {
         let first = ConfigKey::first(namespace);
         let mut all = BTreeMap::new();
+        let mut names = BTreeSet::new();
         let mut take = |ConfigEntry { data_id: id, group, tenant, content, md5, .. }| {
             // Without either, only a notice or the resync finds a change.
             let md5 = content.as_deref().map(md5_of).or(md5).unwrap_or_default();
             match ConfigKey::new(&tenant, &group, &id) {
                 Ok(key) => drop(all.insert(key, md5)),
-                Err(error) => faults.push(format!("the config {id:.128} cannot move: {error}")),
+                Err(error) => {
+                    faults.push(BlockerKind::NotCopied.because(format!("the config {id:.128} cannot move: {error}")));
+                }
             }
+            names.insert((tenant, group, id));
         };
         // Before Nacos 3 a page has the texts.
         let (path, size) = self.pick(("/v1/cs/configs", 200), ("/v3/admin/cs/config/list", 1_000));
         let params = self.config_names(&first, &[("search", "blur")]);
-        match self.pages(path, &params, size, &mut take).await {
+        let count = match self.pages(path, &params, size, &mut take).await {
             // A Roster limits the bytes of a page.
             Err(BridgeError::Refused { code: 400, .. }) => self.pages(path, &params, 10, &mut take).await?,
             read => read?,
         };
+        faults.extend(skipped_entries("configs", namespace, names.len(), count));
         Ok(all)
     }
 

@@ -213,7 +213,14 @@ impl NacosMirror<'_> {
             task.importer.lock().keep(task.views(), key);
         }
         self.shared.queue.lock().end(&item, digest, wanted && subscribed.is_ok(), read.is_err() || subscribed.is_err());
-        let mut differences = read.unwrap_or_else(|error| vec![item.unreadable(&error)]);
+        let mut differences = read.unwrap_or_else(|error| {
+            // Known blockers stay, so that a waiver of the failed read does not waive them too.
+            let failure = item.unreadable(&error);
+            let mut known = task.recorded(&item);
+            known.retain(|one| one.blocker.is_some() && one.blocker != failure.blocker);
+            known.push(failure);
+            known
+        });
         differences.extend(subscribed.err().map(|error| Difference::note(format!("its changes arrive late: {error}"))));
         task.record(item, if wanted { differences } else { Vec::new() });
     }

@@ -24,7 +24,10 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use self::responses::Page;
-use crate::remote::{BridgeError, RemoteServer, parse};
+use crate::{
+    blocker::{BlockerKind, Difference},
+    remote::{BridgeError, RemoteServer, parse},
+};
 
 /// The most entries of one list.
 const MAX_LIST_ENTRIES: usize = 1_000_000;
@@ -51,6 +54,8 @@ struct NacosServer {
     is_writable: bool,
     /// Whether it lists its clients over HTTP. Nacos does since 2.2.
     has_client_list: bool,
+    /// Whether the history of a config shows its gray releases by tag. It does since Nacos 2.5.
+    has_gray_history: bool,
 }
 
 impl NacosServer {
@@ -92,7 +97,15 @@ impl NacosServer {
         remote.token().await?;
         let grpc_tls = migration.grpc_tls.unwrap_or(remote.url.is_tls);
         let since_2_2 = numbers[..] >= [2, 2][..];
-        Ok(Self { remote, dialect, version, grpc_tls, is_writable: since_2_2, has_client_list: since_2_2 })
+        Ok(Self {
+            remote,
+            dialect,
+            version,
+            grpc_tls,
+            is_writable: since_2_2,
+            has_client_list: since_2_2,
+            has_gray_history: numbers[..] >= [2, 5][..],
+        })
     }
 
     /// Connects to the first reachable server of the migration. Any other error, such as a wrong password, ends the
@@ -116,6 +129,26 @@ impl NacosServer {
             Dialect::Nacos2 | Dialect::Nacos3 => "it takes no batches of instances before 2.2",
         };
         Err(BridgeError::Invalid(format!("{} can only be read, because {why}; use --read-only", self.version)))
+    }
+
+    /// What an old Nacos cannot show, each with advice on how the operator checks it by hand. Empty for r-nacos, which
+    /// has no gray releases, and whose clients fail to be listed at all.
+    fn blind_spots(&self) -> Vec<Difference> {
+        let mut all = Vec::new();
+        if self.dialect == Dialect::RNacos {
+            return all;
+        }
+        if !self.has_gray_history {
+            all.push(BlockerKind::UncheckedGrayReleases.because(
+                "Nacos before 2.5 does not show gray releases by tag; look in the table config_info_tag of its database, and repeat them with `roster config set --tag`",
+            ));
+        }
+        if !self.has_client_list {
+            all.push(BlockerKind::UncheckedClients.because(
+                "Nacos before 2.2 does not list its clients over HTTP; look for /v1/ns/instance/list in the access log of each member",
+            ));
+        }
+        all
     }
 
     /// Returns `since_3` for Nacos 3, which renamed most paths and parameters, and `before_3` for other servers.
@@ -169,6 +202,16 @@ impl NacosServer {
         }
         Ok(max_count)
     }
+}
+
+/// The difference for a paged list of `what` that had fewer `distinct` entries than its `count`. A change between two
+/// pages can cause that, so the next listing may be complete.
+fn skipped_entries(what: &str, namespace: &str, distinct: usize, count: usize) -> Option<Difference> {
+    (distinct < count).then(|| {
+        BlockerKind::UncheckedData.because(format_args!(
+            "Nacos has listed only {distinct} of {count} {what} in the namespace {namespace}; try again"
+        ))
+    })
 }
 
 /// Asks a server for its product and version, such as `Nacos 2.5.1`. None if no Nacos is at this context path.

@@ -99,9 +99,10 @@ impl SourceItem {
     /// The difference for an item that cannot be read or copied.
     pub(super) fn unreadable(&self, error: &BridgeError) -> Difference {
         let kind = match self {
-            Self::Config(_) => BlockerKind::UncheckedData,
+            // Either side may have a value that the other lacks, so this also blocks `abort`.
+            Self::Config(_) | Self::Service(_) => BlockerKind::UncheckedData,
             Self::Accounts => BlockerKind::Accounts,
-            Self::Namespaces | Self::Service(_) => BlockerKind::NotCopied,
+            Self::Namespaces => BlockerKind::NotCopied,
         };
         kind.because(error)
     }
@@ -171,7 +172,8 @@ impl<'a> MigrationSession<'a> {
         all
     }
 
-    /// Lists all items of Nacos in all known namespaces. Records the names that Roster cannot accept as differences.
+    /// Lists all items of Nacos in all known namespaces. Records as differences the names that Roster cannot accept,
+    /// and what the lists may have left out.
     pub(super) async fn list(&self) -> Result<SourceListing, BridgeError> {
         let server = &self.nacos.server;
         let mut faults = Vec::new();
@@ -179,13 +181,17 @@ impl<'a> MigrationSession<'a> {
         namespaces.extend(server.created_namespaces().await?.into_iter().map(|one| one.id));
         namespaces.extend(server.used_namespaces().await?.into_iter().chain([DEFAULT_NAMESPACE.into()]));
         if namespaces.remove("") {
-            faults.push(
-                "some clients register with an empty namespace, which Nacos does not list; give them `public`".into(),
-            );
+            let why = "some clients register with an empty namespace, which Nacos does not list; give them `public`";
+            faults.push(BlockerKind::NotCopied.because(why));
         }
         // Only an admin of Nacos finds the configs of all namespaces at once.
         let mut configs = match server.configs("*", &mut faults).await {
-            Err(BridgeError::Denied(_) | BridgeError::Refused { code: 400, .. }) => BTreeMap::new(),
+            Err(error @ (BridgeError::Denied(_) | BridgeError::Refused { code: 400, .. })) => {
+                faults.push(BlockerKind::UncheckedData.because(format_args!(
+                    "configs in namespaces that nobody created may be missing; log in as an admin of Nacos: {error}"
+                )));
+                BTreeMap::new()
+            }
             all => all?,
         };
         let has_all = !configs.is_empty();
@@ -195,7 +201,8 @@ impl<'a> MigrationSession<'a> {
         }
         for namespace in namespaces {
             if let Err(error) = check_param(ParamName::Namespace, &namespace) {
-                faults.push(format!("the namespace {namespace:.128} cannot move: {error}"));
+                let why = format!("the namespace {namespace:.128} cannot move: {error}");
+                faults.push(BlockerKind::NotCopied.because(why));
                 continue;
             }
             for (key, counts) in server.services(&namespace, &mut faults).await? {
@@ -209,7 +216,8 @@ impl<'a> MigrationSession<'a> {
         listing.extend(
             configs.into_iter().map(|(key, md5)| (SourceItem::Config(key), Some(ItemSummary { md5, counts: (0, 0) }))),
         );
-        self.task.record("names", not_copied(faults));
+        self.task.record("names", faults);
+        self.task.record("version", server.blind_spots());
         Ok(listing)
     }
 
@@ -416,6 +424,13 @@ impl<'a> MigrationSession<'a> {
             } else if differences.is_empty() {
                 differences
                     .extend(self.copy(name, theirs.map(|config| CommittedValue::Config(Box::new(config)))).await?);
+            } else {
+                // The beta waits for its config, whose difference does not block `finish` if only Roster changed it.
+                let theirs = theirs.and_then(|config| digest(&CommittedValue::Config(Box::new(config))));
+                if theirs != state.copied(&name) && theirs != state.get(&name).as_ref().and_then(digest) {
+                    let why = "its beta has changed in Nacos, and is not copied while the config itself differs; make the config equal on both sides";
+                    differences.push(BlockerKind::GrayReleases.because(why));
+                }
             }
         }
         if was_announced || !exists {

@@ -3,7 +3,7 @@
 //! sqlparser splits the dump into tokens, so it deals with quotes and comments. Only the statements for these two
 //! tables are read further. The others may have any syntax, and tools write much that no parser knows.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use roster_model::{
@@ -19,6 +19,8 @@ use super::archive::{ImportContent, check};
 
 const CONFIGS: &str = "config_info";
 const NAMESPACES: &str = "tenant_info";
+/// The tables with gray releases and with the tags of configs. They are not imported, and the report says so.
+const IGNORED_TABLES: [&str; 4] = ["config_info_beta", "config_info_tag", "config_info_gray", "config_tags_relation"];
 /// The columns for a dump that names none. Old versions lack the last one.
 const CONFIG_COLUMNS: &str = "id data_id group_id content md5 gmt_create gmt_modified src_user src_ip app_name tenant_id c_desc c_use \
                               effect type c_schema encrypted_data_key";
@@ -47,6 +49,8 @@ struct DumpTables {
     configs: BTreeMap<(ConfigKey, bool), Config>,
     namespaces: BTreeMap<String, Namespace>,
     ignored: Vec<String>,
+    /// Those of [`IGNORED_TABLES`] that `ignored` names already. Some tools write a statement for each row.
+    ignored_tables: BTreeSet<String>,
 }
 
 /// Reads a dump. The configs of its default namespace go to `default_namespace`. An error names its line.
@@ -64,6 +68,13 @@ pub(super) fn read(bytes: &[u8], default_namespace: &str) -> Result<ImportConten
     for statement in tokens.split(|token| token.token == Token::SemiColon).filter(|statement| !statement.is_empty()) {
         tables.apply(statement, default_namespace)?;
     }
+    // MySQL needs no semicolon after the last statement, but nothing else tells a whole dump from one cut after a row.
+    let unfinished = tokens.rsplit(|token| token.token == Token::SemiColon).next().unwrap_or_default();
+    ensure!(
+        !(0..unfinished.len()).any(|start| is_insert(&unfinished[start..])),
+        "line {}: the dump ends without a semicolon, so rows may be cut off; if it is whole, add one",
+        line(&tokens[tokens.len() - 1..])
+    );
     Ok(tables.into_content(default_namespace))
 }
 
@@ -79,6 +90,11 @@ fn word(tokens: Tokens<'_>) -> String {
         Some(Token::DoubleQuotedString(name)) => name.to_lowercase(),
         _ => String::new(),
     }
+}
+
+/// Whether the tokens begin with `INSERT` or `REPLACE`.
+fn is_insert(tokens: Tokens<'_>) -> bool {
+    ["insert", "replace"].contains(&word(tokens).as_str())
 }
 
 /// Takes the first token if it is the `expected` one.
@@ -110,8 +126,8 @@ fn list<'a>(tokens: &mut Tokens<'a>) -> Option<Vec<Tokens<'a>>> {
     None
 }
 
-/// The table of a statement, and the tokens after its name. None unless the table is `config_info` or `tenant_info`.
-fn table(statement: Tokens<'_>) -> Option<(String, Tokens<'_>)> {
+/// The table of a statement, and the tokens after its name. None unless the table is one of `names`.
+fn table<'a>(statement: Tokens<'a>, names: &[&str]) -> Option<(String, Tokens<'a>)> {
     let mut rest = statement.get(1..)?;
     while MODIFIERS.contains(&word(rest).as_str()) {
         rest = &rest[1..];
@@ -119,7 +135,7 @@ fn table(statement: Tokens<'_>) -> Option<(String, Tokens<'_>)> {
     if rest.get(1).is_some_and(|second| second.token == Token::Period) {
         rest = &rest[2..];
     }
-    [CONFIGS, NAMESPACES].contains(&word(rest).as_str()).then(|| (word(rest), &rest[1..]))
+    names.contains(&word(rest).as_str()).then(|| (word(rest), &rest[1..]))
 }
 
 /// The value of a string literal by the rules of MySQL. sqlparser 0.64 would turn `\a` and `\f` into control
@@ -171,18 +187,23 @@ impl DumpRow<'_> {
 
 impl DumpTables {
     /// Interprets one SQL statement: `CREATE` gives the columns, and `INSERT` or `REPLACE` add rows. Skips statements
-    /// for other tables, notes updates as ignored, and fails where configs could be misread.
+    /// for other tables, notes updates and gray releases as ignored, and fails where configs could be misread.
     fn apply(&mut self, mut statement: Tokens<'_>, default_namespace: &str) -> Result<()> {
         // What is left of a comment that consists of dashes.
         while skip(&mut statement, &Token::Minus) {}
         let verb = word(statement);
         let first_line = line(statement);
-        let is_insert =
-            |tokens: &Tokens<'_>| ["insert", "replace"].contains(&word(tokens).as_str()) && table(tokens).is_some();
-        if let Some(inner) = (1..statement.len()).map(|start| &statement[start..]).find(is_insert) {
+        let adds_rows = |tokens: &Tokens<'_>| is_insert(tokens) && table(tokens, &[CONFIGS, NAMESPACES]).is_some();
+        if let Some(inner) = (1..statement.len()).map(|start| &statement[start..]).find(adds_rows) {
             bail!("line {}: the statement before this one lacks its semicolon", line(inner));
         }
-        let Some((table, mut rest)) = table(statement) else { return Ok(()) };
+        if is_insert(statement)
+            && let Some((table, _)) = table(statement, &IGNORED_TABLES)
+            && self.ignored_tables.insert(table.clone())
+        {
+            self.ignored.push(format!("line {first_line}: the rows of {table}"));
+        }
+        let Some((table, mut rest)) = table(statement, &[CONFIGS, NAMESPACES]) else { return Ok(()) };
         let name = &statement[statement.len() - rest.len() - 1].token;
         ensure!(
             matches!(name, Token::Word(_)),

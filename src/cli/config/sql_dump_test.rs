@@ -40,6 +40,15 @@ fn the_rows_of_both_tables_are_read_among_other_statements() {
 }
 
 #[test]
+fn gray_releases_and_tags_are_reported_once_for_each_table() {
+    for table in ["config_info_beta", "config_info_tag", "config_info_gray", "config_tags_relation"] {
+        let rows = format!("INSERT INTO `{table}` VALUES (1);\n").repeat(2);
+        let content = read(format!("DROP TABLE {table};\n{rows}").as_bytes(), "public").expect("valid");
+        assert_eq!(content.ignored, [format!("line 2: the rows of {table}")]);
+    }
+}
+
+#[test]
 fn a_broken_dump_names_its_line() {
     for (right, wrong, line) in [
         ("'yaml'),", "'yaml')", 5),
@@ -51,6 +60,7 @@ fn a_broken_dump_names_its_line() {
         ("0x613D31", "concat('a', 'b')", 10),
         ("'nacos', 1, 1);", "'nac", 12),
         (", 1, 1);", "", 12),
+        (", 1, 1);", ", 1, 1)", 12),
         ("INSERT INTO tenant", "INSRT INTO tenant", 12),
     ] {
         let error = format!("{:#}", read(DUMP.replace(right, wrong).as_bytes(), "public").expect_err(wrong));

@@ -224,6 +224,9 @@ impl Reader {
         let (service, stamp) = self.views.stamped(service, |floor| self.clock.lock().stamp(now, floor));
         let view = service.as_ref().map(|(_, view)| view);
         self.check_certain(view)?;
+        if let Some((consumer, (service, view))) = consumer.zip(service.as_ref()) {
+            self.views.note_query(now.tick, consumer, service, view);
+        }
         let selection = match consumer.zip(view) {
             Some((consumer, view)) => self.views.select_for(consumer, view, selection),
             None => selection,

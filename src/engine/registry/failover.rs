@@ -11,11 +11,14 @@ use std::{
 
 use compact_str::CompactString;
 use roster_model::{
-    Address, Cause, ClientId, EventKind, Fingerprint, Instance, Millis, Origin, ServiceKey, SitePolicy, Tick,
+    Address, Cause, ClientId, ClusterFilter, EventKind, Fingerprint, Instance, Millis, Origin, ServiceKey, SitePolicy,
+    Tick,
 };
 
 use crate::{
-    registry::{Registry, ServiceNo, ServiceView, address, commit::ServiceCommit, history::ServiceDelta},
+    registry::{
+        Registry, Service, ServiceNo, ServiceView, Views, address, commit::ServiceCommit, history::ServiceDelta,
+    },
     task::DelayedTasks,
 };
 
@@ -59,13 +62,19 @@ impl ServiceView {
         self.sites.standby_site()
     }
 
-    /// Whether callers get instances of an origin, and would have none to call without it.
-    pub fn depends_on(&self, origin: &str) -> bool {
+    /// Whether callers that ask for these clusters get instances of an origin, and would have none to call without it.
+    pub fn depends_on(&self, origin: &str, clusters: &ClusterFilter) -> bool {
+        if self.imports == 0 {
+            return false;
+        }
+        let is_asked = |instance: &Instance| clusters.matches(&instance.cluster);
         let policy = SitePolicy::of(self.record.as_ref().map(|record| &record.metadata.metadata));
         let others = self.publications.values().filter(|by| by.client.id.origin() != Some(origin));
         let mut usable = others.filter(|by| by.client.id.site().is_none() || policy != SitePolicy::Local);
-        !usable.any(|by| by.instances().iter().any(|one| self.shown(by, one).is_callable()))
-            && self.visible().any(|(client, one)| client.origin() == Some(origin) && self.serves(&one))
+        !usable.any(|by| by.instances().iter().any(|one| is_asked(one) && self.shown(by, one).is_callable()))
+            && self
+                .visible()
+                .any(|(client, one)| client.origin() == Some(origin) && is_asked(&one) && self.serves(&one))
     }
 
     /// Whether callers get this visible instance in their lists: it is enabled and, during a failover, the standby site
@@ -73,6 +82,21 @@ impl ServiceView {
     pub fn serves(&self, instance: &Instance) -> bool {
         let has_it = |site| self.at(instance.address()).any(|(publisher, _)| publisher.client.id.site() == Some(site));
         instance.enabled && self.standby_site().is_none_or(has_it)
+    }
+}
+
+impl Views {
+    /// Records a query for a service with imported instances, so that the blockers of their origin count the caller.
+    /// Some SDKs also poll what they subscribe to. Those queries are skipped, so such callers stop counting as soon as
+    /// they leave.
+    pub(crate) fn note_query(&self, now: Tick, consumer: &ClientId, service: &Service, view: &ServiceView) {
+        if view.imports == 0 {
+            return;
+        }
+        let client = self.index.read().clients.get(consumer).map(|client| client.number);
+        if !client.is_some_and(|client| view.subscribers.contains_key(&client)) {
+            service.note_read(now);
+        }
     }
 }
 

@@ -7,9 +7,9 @@ use metrics::gauge;
 use roster_bridge::task::NAMED;
 use roster_engine::{
     node::NodeError,
-    registry::{Service, ServiceView, Views},
+    registry::{Service, Subscription, Views},
 };
-use roster_model::{HybridTime, Millis, Origin, ServiceKey, Tick};
+use roster_model::{ClusterFilter, HybridTime, Millis, Origin, ServiceKey, Tick};
 use roster_runtime::metrics::names;
 use serde::{Deserialize, Serialize};
 
@@ -49,10 +49,22 @@ impl Ops {
             let view = service.view();
             let ServiceKey { namespace, group, name } = &*service.key;
             let others = self.other_readers(&service);
-            let count = view.subscribers.len() + others.len();
-            for found in all.iter_mut().filter(|found| count > 0 && view.depends_on(&found.origin)) {
-                found.dependent_count += count;
-                let named = subscribers(&view).chain(others.iter().cloned()).take(NAMED - found.dependents.len());
+            for found in &mut all {
+                // Many subscribers share a filter, and each verdict takes a scan of the instances.
+                let mut verdicts = BTreeMap::new();
+                let mut subscribers = Vec::new();
+                for subscription in view.subscribers.values() {
+                    let filter = &subscription.subscriber.filter;
+                    if *verdicts.entry(filter).or_insert_with(|| view.depends_on(&found.origin, filter)) {
+                        subscribers.push(subscription);
+                    }
+                }
+                // The clusters that other readers ask for are not recorded.
+                let others_depend = !others.is_empty() && view.depends_on(&found.origin, &ClusterFilter::default());
+                let others = if others_depend { others.as_slice() } else { &[] };
+                found.dependent_count += subscribers.len() + others.len();
+                let readers = subscribers.into_iter().map(|one| describe(one)).chain(others.iter().cloned());
+                let named = readers.take(NAMED - found.dependents.len());
                 found.dependents.extend(named.map(|reader| format!("{reader} reads {namespace}:{group}:{name}")));
             }
         }
@@ -77,12 +89,12 @@ impl Ops {
     }
 
     /// Describes who reads a service without a Nacos subscription: each xDS client, and one entry for all programs that
-    /// polled over HTTP or DNS lately.
+    /// polled over HTTP, gRPC or DNS lately.
     fn other_readers(&self, service: &Service) -> Vec<String> {
         let until = service.read_until();
         let now = self.connections.runtime().clock().tick();
         let polling = (until > Tick(0) && now < until + POLLING_MILLIS)
-            .then(|| "a program that polls over HTTP or DNS".to_owned());
+            .then(|| "a program that polls over HTTP, gRPC or DNS".to_owned());
         let discovering = self.connections.discovery_readers().unacked(&service.key, HybridTime(u64::MAX));
         discovering.into_iter().map(|client| format!("{client} (xDS)")).chain(polling).collect()
     }
@@ -97,10 +109,8 @@ impl Ops {
     }
 }
 
-/// Describes each subscriber of a service as `id (application SDK)`.
-fn subscribers(view: &ServiceView) -> impl Iterator<Item = String> {
-    view.subscribers.values().map(|subscription| {
-        let about = subscription.attributes();
-        format!("{} ({})", subscription.client.id, format!("{} {}", about.app, about.agent).trim())
-    })
+/// Describes a subscriber as `id (application SDK)`.
+fn describe(subscription: &Subscription) -> String {
+    let about = subscription.attributes();
+    format!("{} ({})", subscription.client.id, format!("{} {}", about.app, about.agent).trim())
 }

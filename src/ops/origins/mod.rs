@@ -206,6 +206,22 @@ pub fn frozen_notice(language: Language, until: Millis) -> String {
     )
 }
 
+/// Whether both have a URL with the same host and port, and so lead to the same cluster.
+fn share_a_server(one: &Remote, other: &Remote) -> bool {
+    let servers =
+        |of: &Remote| of.urls.iter().flat_map(|url| ServerUrl::parse(url)).map(|url| (url.host, url.port)).collect();
+    !BTreeSet::is_disjoint(&servers(one), &servers(other))
+}
+
+/// Whether the link `new` is sure to import all that `old` imports. Another user may be allowed to read less.
+fn imports_as_much(new: &SiteLink, old: &SiteLink) -> bool {
+    let user = |link: &SiteLink| link.remote.login.as_ref().map(|(user, _)| user.clone());
+    new.services.iter().zip(&old.services).all(|(new, old)| matches_pattern(new, old))
+        && new.budget >= old.budget
+        && user(new) == user(old)
+        && share_a_server(&new.remote, &old.remote)
+}
+
 impl Ops {
     /// The status of each origin, gathered from all nodes in as much detail as `depth` asks for.
     pub async fn origin_statuses(&self, depth: StatusDepth) -> Vec<OriginStatus> {
@@ -295,7 +311,17 @@ impl Ops {
             (status.imported + status.held).max(report.imported).max(self.bridges.has_imports(Origin::NACOS).into());
         let instances = Blocker::new(BlockerKind::Instances, listed, []);
         let exported = Blocker::new(BlockerKind::Exported, status.exported.max(report.exported), []);
-        [clients, instances, exported, unchecked].into_iter().flatten().chain(report.blockers).collect()
+        let mut all: Vec<_> =
+            [clients, instances, exported, unchecked].into_iter().flatten().chain(report.blockers).collect();
+        if all.iter().any(|blocker| blocker.kind == BlockerKind::UncheckedData) {
+            // What the bridge found earlier still counts, or a waiver of the failed comparison would waive it too.
+            for known in &status.reported_blockers {
+                if all.iter().all(|blocker| blocker.kind != known.kind) {
+                    all.push(known.clone());
+                }
+            }
+        }
+        all
     }
 
     /// Checks the origin anew, and fails if a blocker that is not waived prevents `step`, such as finishing a migration
@@ -360,11 +386,8 @@ impl Ops {
         waiver: &Waiver,
     ) -> Result<(OriginOperation, String), BridgeError> {
         let origin = self.new_origin(Origin::NACOS, &migration.remote, OriginSettings::Nacos(migration.clone()))?;
-        let servers = |of: &Migration| {
-            of.remote.urls.iter().flat_map(|url| ServerUrl::parse(url)).map(|url| (url.host, url.port)).collect()
-        };
         if let Ok((_, running)) = self.migration().await
-            && BTreeSet::is_disjoint(&servers(&running), &servers(migration))
+            && !share_a_server(&running.remote, &migration.remote)
         {
             let from = running.remote.urls.join(", ");
             return Err(BridgeError::Invalid(format!(
@@ -414,8 +437,8 @@ impl Ops {
         Ok(OriginOperation::End(Origin::NACOS.into()))
     }
 
-    /// Checks a new or changed link to a site, and returns the operation for the caller to propose. Narrowing a link to
-    /// fewer services fails on blockers. With [`Waiver::All`] the site need not be reachable now.
+    /// Checks a new or changed link to a site, and returns the operation for the caller to propose. A change that may
+    /// import less fails on blockers. With [`Waiver::All`] the site need not be reachable now.
     pub async fn link_site(
         &self,
         name: &str,
@@ -423,10 +446,10 @@ impl Ops {
         waiver: &Waiver,
     ) -> Result<OriginOperation, BridgeError> {
         let origin = self.new_origin(name, &link.remote, OriginSettings::Site(link.clone()))?;
-        let covers =
-            |old: &SiteLink| link.services.iter().zip(&old.services).all(|(new, old)| matches_pattern(new, old));
+        let covers = |old: &SiteLink| imports_as_much(link, old);
         if let Some(running) = self.bridges.origin(name).filter(|running| !running.link().is_some_and(covers)) {
-            self.refuse_blockers(running, "linking fewer services", &|_| true, waiver).await?;
+            let change = "a link with fewer services, a smaller budget, another user or only other addresses";
+            self.refuse_blockers(running, change, &|_| true, waiver).await?;
         }
         match site::verify(&origin.mark, link).await {
             Err(BridgeError::Unreachable(why)) if !matches!(waiver, Waiver::All) => {

@@ -2,7 +2,12 @@
 
 use serde_json::{Value, json};
 
-use super::{Operator, Sides, copies::user, rehearsal::link, with_both_versions, with_versions};
+use super::{
+    OWN_PASSWORD, Operator, Sides,
+    copies::{token, user},
+    rehearsal::link,
+    with_both_versions, with_versions,
+};
 
 const AGENT: &str = "Nacos-Java-Client:v2.5.1";
 
@@ -31,6 +36,77 @@ async fn finish_names_what_only_nacos_has() {
         cli.set_config("app --tag blue", "trial").await;
         cli.until("migrate finish", "finished").await;
         cli.ok("config get mapping", &["by Dubbo"]).await;
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_beta_that_waits_for_its_config_blocks_finish() {
+    with_both_versions(&[], async |Sides { nacos, cli, .. }| {
+        nacos.state().publish("app", "first", &Value::Null);
+        cli.ok("migrate start URL", &[]).await;
+        cli.set_config("app", "ours").await;
+        nacos.state().publish("app", "trial", &json!({"betaIps": "127.9.9.9"}));
+        cli.refused("migrate finish", "its beta has changed in Nacos").await;
+        cli.ok("migrate finish --waive gray-releases", &[]).await;
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn known_blockers_stay_while_nacos_cannot_be_read() {
+    with_both_versions(&[], async |Sides { nacos, cli, .. }| {
+        let finish = "migrate finish --waive unchecked-data --waive unchecked-clients";
+        cli.ok("migrate start URL", &[]).await;
+        cli.ok("migrate switch-config", &[]).await;
+        nacos.state().publish("mapping", "by Dubbo", &Value::Null);
+        cli.status_says(":mapping: it was changed in Nacos").await;
+        nacos.state().fail("dataId=mapping", usize::MAX, (500, "a broken row"));
+        cli.status_says("a broken row").await;
+        cli.refused(finish, ":mapping: it was changed in Nacos").await;
+        nacos.state().end_member(nacos.port);
+        cli.refused(finish, ":mapping: it was changed in Nacos").await;
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn an_incomplete_list_is_no_comparison() {
+    with_both_versions(&[], async |Sides { nacos, cli, .. }| {
+        let short = (200, r#"{"totalCount":4,"pageItems":[]}"#);
+        cli.ok("migrate start URL", &[]).await;
+        for (request, answer, why) in [
+            ("withInstances", short, "only 0 of 4 services"),
+            ("search=blur", short, "only 0 of 4 configs"),
+            ("=*", (403, ""), "log in as an admin of Nacos"),
+        ] {
+            nacos.state().fail(request, usize::MAX, answer);
+            cli.refused("migrate finish", why).await;
+            nacos.state().fail(request, 0, answer);
+        }
+        cli.ok("migrate finish", &[]).await;
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn abort_counts_subscribers_of_one_cluster_and_clients_that_query() {
+    with_both_versions(&[], async |Sides { nacos, node, cli, .. }| {
+        nacos.change(|state| {
+            state.register("orders", json!({"port": 1, "clusterName": "sh"}));
+            state.register("bills", json!({"port": 1}));
+        });
+        cli.ok("migrate start URL --read-only", &["imported: 2"]).await;
+        let client = node.connect(AGENT).await;
+        client.register("orders", 2).await;
+        for (kind, service, cluster) in
+            [("SubscribeServiceRequest", "orders", "sh"), ("ServiceQueryRequest", "bills", "")]
+        {
+            let body = json!({"namespace": "public", "groupName": "DEFAULT_GROUP", "serviceName": service,
+                "clusters": cluster, "cluster": cluster, "subscribe": true});
+            assert_eq!(client.call(kind, body).await.expect("answered")["resultCode"], 200);
+            cli.refused("migrate abort", &format!("reads public:DEFAULT_GROUP:{service}")).await;
+        }
     })
     .await;
 }
@@ -139,21 +215,45 @@ async fn a_login_that_fails_after_a_restart_is_repeated_soon() {
 #[tokio::test]
 async fn old_versions_move_with_their_names_but_without_their_factory_password() {
     // The first is how 2.0.4 calls itself.
-    with_versions(["2.1.0-SNAPSHOT", "2.2.3"], &[], async |Sides { nacos, node, cli, .. }| {
+    with_versions(["2.1.0-SNAPSHOT", "2.2.3"], &[], async |sides| {
+        let Sides { nacos, node, cli, .. } = &mut *sides;
         nacos.change(|state| {
             state.accounts[0] = vec![user("nacos", "nacos"), user("ann", "hers")];
-            state.accounts[1] = vec![json!({"role": "ROLE_ADMIN", "username": "nacos"})];
+            state.accounts[1] =
+                vec![json!({"role": "ROLE_ADMIN", "username": "nacos"}), json!({"role": "dev", "username": "ann"})];
+            state.accounts[2] =
+                vec![json!({"role": "dev", "resource": "shop.dev:SHOP:config/订单.yaml", "action": "r"})];
             state.publish("shop.dev/SHOP/订单.yaml", "a: 1", &Value::Null);
             state.register("shop.dev/SHOP/订单服务", json!({"port": 1}));
         });
-        cli.ok("migrate start URL --read-only", &["imported: 1", "differences: 1", "factory password"]).await;
+        let has_client_list = nacos.state().version == "2.2.3";
+        let differences = if has_client_list { "differences: 2" } else { "differences: 3" };
+        cli.ok("migrate start URL --read-only", &["imported: 1", differences, "factory password"]).await;
         let users = node.ok("GET", "/nacos/v3/auth/user/list?pageNo=1&pageSize=9", "").await;
         assert!(users.contains("ann") && !users.contains("nacos"), "{users}");
         cli.ok("config get 订单.yaml --namespace shop.dev --group SHOP", &["a: 1"]).await;
         cli.ok("instance list 订单服务 --namespace shop.dev --group SHOP", &["roster.origin=nacos"]).await;
         cli.refused("migrate finish", "1 instances of Nacos").await;
         nacos.state().deregister("shop.dev/SHOP/订单服务", 1);
-        cli.until("migrate finish", "finished").await;
+        cli.refused("migrate finish", "config_info_tag").await;
+        let mut finish = "migrate finish --waive unchecked-gray-releases".to_owned();
+        if !has_client_list {
+            cli.refused(&finish, "does not list its clients over HTTP").await;
+            finish.push_str(" --waive unchecked-clients");
+        }
+        cli.until(&finish, "finished").await;
+
+        // The operator turns authentication on afterwards, and chooses the password of the first admin.
+        node.kill();
+        node.launch.more.extend(["--auth", "on", "--admin-password", OWN_PASSWORD].map(str::to_owned));
+        node.start_again();
+        node.wait_until_ready().await;
+        Operator::new(node, nacos.port).until("migrate status", "no migration runs").await;
+        let ann = token(sides, "ann", "hers").await;
+        for (name, status) in [("订单.yaml", 200), ("账单.yaml", 403)] {
+            let read = format!("/nacos/v1/cs/configs?tenant=shop.dev&group=SHOP&dataId={name}&{ann}");
+            assert_eq!(sides.node.call("GET", &read, "").await.0, status, "{name}");
+        }
     })
     .await;
 }

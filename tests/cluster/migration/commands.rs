@@ -85,7 +85,9 @@ async fn a_start_says_what_is_wrong() {
             state.fail("ledger", usize::MAX, (403, ""));
         });
         cli.refused("migrate start URL --skip-users", "ledger: no permission").await;
-        cli.refused("migrate finish", "1 things are not copied").await;
+        for step in ["migrate finish", "migrate abort"] {
+            cli.refused(step, "cannot be compared").await;
+        }
         nacos.state().fail("ledger", 0, (403, ""));
         cli.ok("migrate start 127.0.0.1:1 URL --skip-users", &["differences: 0"]).await;
         assert_eq!(node.ports("ledger").await, Some([1].into()));

@@ -220,7 +220,7 @@ pub(super) fn user(name: &str, password: &str) -> Value {
     json!({"username": name, "password": hash})
 }
 
-async fn token(sides: &Sides, user: &str, password: &str) -> String {
+pub(super) async fn token(sides: &Sides, user: &str, password: &str) -> String {
     let answer = sides.node.ok("POST", "/nacos/v1/auth/login", &format!("username={user}&password={password}")).await;
     let answer: Value = serde_json::from_str(&answer).expect("JSON");
     format!("accessToken={}", answer["accessToken"].as_str().expect("a token"))

@@ -32,6 +32,22 @@ async fn roster_has(sides: &Sides, service: &str, expected: &[Value]) {
 }
 
 #[tokio::test]
+async fn an_own_copy_is_never_exported() {
+    with_both_versions(&[], async |sides| {
+        let client = sides.node.connect(AGENT).await;
+        register(&client, "orders", &[json!({"port": 1})]).await;
+        sides.cli.ok("migrate start URL", &[]).await;
+        sides.nacos_lists("orders", &[1]).await;
+        // The second instance is what a load balancer would bring back from an export.
+        let marked = sides.nacos.state().listed("orders")[0]["metadata"].clone();
+        let all = [json!({"port": 1}), json!({"port": 2, "metadata": marked}), json!({"port": 3})];
+        register(&client, "orders", &all).await;
+        sides.nacos_lists("orders", &[1, 3]).await;
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn instances_are_mirrored_with_what_pushes_hide() {
     with_both_versions(&[], async |sides| {
         let Sides { nacos, node, cli, .. } = &*sides;
