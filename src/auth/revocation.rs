@@ -5,7 +5,8 @@
 //! reconnects at once, and everything that it may still do comes back.
 //!
 //! The SDKs for Go and Rust never repeat some of the requests that were refused, but repeat everything after a
-//! reconnect (security.md 5, point 11). So their connections are also closed when the user gets such a permission.
+//! reconnect (see `docs/reference/clients.md` for the recovery times). So their connections are also closed when the
+//! user gets such a permission.
 
 use std::{collections::HashMap, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -20,7 +21,7 @@ use roster_runtime::connection::{Connection, ConnectionLogin, Connections};
 
 use crate::{AuthMode, Authorizer, Principal};
 
-/// How often the node looks whether the permissions changed. That costs the same for any number of users and
+/// How often the node checks whether the permissions have changed. The cost does not depend on the number of users or
 /// connections.
 const PAUSE: Duration = Duration::from_millis(200);
 
@@ -60,7 +61,7 @@ impl Authorizer {
                         self.review(&connections, &connection, &before);
                     }
                 }
-                // Streams for xDS look again what their users may read.
+                // Wake the xDS streams, so that they check again what their users may read.
                 connections.service_watches().all_changed();
                 self.changes.send_replace(());
             }

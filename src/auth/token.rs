@@ -21,8 +21,8 @@ use thiserror::Error;
 
 /// How long a token is valid, in seconds. Nacos has the same default.
 pub const LIFETIME: u64 = 18_000;
-/// What clients are told, in seconds. They then log in more often, so they recover faster after a change of the key
-/// (security.md 5).
+/// The lifetime that clients are told, in seconds. It is shorter than [`LIFETIME`], so that they log in more often and
+/// recover sooner after a change of the key. `docs/reference/clients.md` describes how SDKs recover with a login.
 pub const ANNOUNCED_LIFETIME: u64 = 1_800;
 /// The shortest key that Nacos accepts, in bytes.
 pub const KEY_BYTES: usize = 32;

@@ -236,8 +236,12 @@ impl PersistentWorkload {
         serde_json::from_slice(&body).context("cannot parse the list")
     }
 
-    /// Reads all registers of these eras at a node, and records the reads. Returns those that have a version. Repeats a
-    /// read, because a node that has just started refuses it.
+    /// Reads all persistent instances and configs that were used in `eras` at one node, and adds the reads to the
+    /// histories that are checked for linearizability. An era is a period of [`ERA`] in which callers use one service
+    /// and one config group.
+    ///
+    /// Returns the instances and configs that exist, each with the version that was last written to it. Each read is
+    /// retried, because a node that has just started refuses it. Fails if the node still does not answer.
     pub(crate) async fn read_eras(&self, node: &str, eras: impl RangeBounds<usize>) -> Result<Vec<(RegisterKey, u64)>> {
         let caller = self.histories.caller();
         let mut versions = Vec::new();

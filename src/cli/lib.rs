@@ -78,7 +78,7 @@ pub enum OperatorCommand {
     /// Move from a running Nacos. Set ROSTER_SOURCE_LOGIN to `user:password` of one of its admins.
     #[command(subcommand)]
     Migrate(migrate::MigrateCommand),
-    /// Use other Roster clusters as a reserve. Set ROSTER_SOURCE_LOGIN to `user:password` of a reader there.
+    /// Use other Roster clusters as standby sites. Set ROSTER_SOURCE_LOGIN to `user:password` of a reader there.
     #[command(subcommand)]
     Site(site::SiteCommand),
     /// Help gRPC clients without a Nacos client to find services.

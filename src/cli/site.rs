@@ -22,7 +22,7 @@ pub(super) enum SiteCommand {
         /// Each part may end with * [default: *:*:*]
         #[arg(long, value_name = "NAMESPACE:GROUP:SERVICE")]
         services: Option<String>,
-        /// Of several reserves, that with the lowest number is used first [default: 1]
+        /// Of several standby sites, the one with the lowest number is used first [default: 1]
         #[arg(long)]
         priority: Option<u32>,
         /// How long callers stay at this site after a better one is back [default: 30s]

@@ -114,7 +114,8 @@ pub enum Cause {
     /// Raft committed it, on request. The requester is known if a person or a tool asked over HTTP.
     Committed(Option<Box<Requester>>),
     /// The node of the client reported the change, with its cause if that is known.
-    Told(NodeId, Option<Box<Cause>>),
+    #[serde(rename = "Told")]
+    Reported(NodeId, Option<Box<Cause>>),
     /// The client registered something else in its place.
     Instead,
     /// A starting node loaded existing data. Such changes are not recorded as events.
@@ -142,7 +143,7 @@ impl Cause {
             | Cause::Replaced
             | Cause::Unknown
             | Cause::Committed(_)
-            | Cause::Told(..)
+            | Cause::Reported(..)
             | Cause::Loaded => true,
         }
     }
@@ -172,7 +173,7 @@ impl Cause {
             Cause::Replaced => "replaced",
             Cause::Unknown => "unknown_to_its_node",
             Cause::Committed(_) => "committed",
-            Cause::Told(..) => "told_by_its_node",
+            Cause::Reported(..) => "told_by_its_node",
             Cause::Instead => "registered_something_else",
             Cause::Loaded => "loaded",
             Cause::Origin(_) => "origin",
@@ -183,8 +184,8 @@ impl Cause {
     /// if the cause is local.
     pub fn origin(&self) -> (&Cause, Option<NodeId>) {
         match self {
-            Cause::Told(node, Some(cause)) => (cause.origin().0, Some(*node)),
-            Cause::Told(node, None) => (self, Some(*node)),
+            Cause::Reported(node, Some(cause)) => (cause.origin().0, Some(*node)),
+            Cause::Reported(node, None) => (self, Some(*node)),
             _ => (self, None),
         }
     }

@@ -17,7 +17,7 @@ impl Ops {
         let rules = self.authorizer.rules();
         let user = principal.user().unwrap_or_default();
         let granted = rules.permissions_of(&user).filter_map(|one| one.resource.namespace());
-        let mut ids = self.unfiltered()?.namespaces();
+        let mut ids = self.unfiltered()?.first_namespaces();
         ids.extend(self.all_configs()?.namespaces().cloned().chain(granted.chain([DEFAULT_NAMESPACE]).map(Into::into)));
         let mut all: BTreeMap<_, _> = ids.into_iter().map(|id| (id, None)).collect();
         all.extend(self.created_namespaces()?.into_iter().map(|one| (one.id.clone(), Some(one))));

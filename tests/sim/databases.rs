@@ -83,7 +83,7 @@ impl World {
             true => ProbeResult::Passed,
             false => ProbeResult::Failed { certain, reason: "does not work".into() },
         };
-        let life = self.hosts[host].life;
-        self.later_at_host(takes * MILLI, host, AtHost::Probed { life, probe: probe.id, result });
+        let incarnation = self.hosts[host].incarnation;
+        self.later_at_host(takes * MILLI, host, AtHost::Probed { incarnation, probe: probe.id, result });
     }
 }

@@ -36,7 +36,7 @@ pub enum DeliberateBug {
     TellsOfNobody,
     /// Changes of members have no effect.
     KeepsItsMembers,
-    /// A node keeps to itself what its health checks find.
+    /// A node does not send the results of its health checks to the others.
     SendsNoHealthStatuses,
     /// A removal is sent without its successor.
     RemovalComesAlone,
@@ -48,7 +48,7 @@ pub enum DeliberateBug {
     ShortLease,
     /// A connection that a proxy has reset counts as a dead client.
     IgnoresProxies,
-    /// So does one that the client has closed because it was asked to move.
+    /// A connection that the client has closed because it was asked to move counts as a dead client.
     ForgetsResets,
 }
 

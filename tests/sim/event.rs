@@ -46,40 +46,40 @@ pub enum Event {
 #[derive(Clone, Debug)]
 pub enum AtHost {
     Alarm {
-        life: u32,
+        incarnation: u32,
     },
     Duty {
-        life: u32,
+        incarnation: u32,
     },
     /// The disk has a higher ceiling of the clock.
     CeilingStored {
-        life: u32,
+        incarnation: u32,
         asked: u64,
     },
     /// Lists for pushes are encoded.
     Encoded {
-        life: u32,
+        incarnation: u32,
         input: Box<Input>,
     },
     /// The process gets the signal to stop.
     Terminate {
-        life: u32,
+        incarnation: u32,
     },
     Drain {
-        life: u32,
+        incarnation: u32,
         slice: u32,
     },
     /// The host gets the list of members.
     Members {
-        life: u32,
+        incarnation: u32,
     },
     /// The host connects to another one.
     Dial {
-        life: u32,
+        incarnation: u32,
         to: usize,
     },
     Dialled {
-        life: u32,
+        incarnation: u32,
         to: usize,
         stream: u32,
         outcome: Option<(u32, Incarnation)>,
@@ -87,14 +87,14 @@ pub enum AtHost {
         vacant: bool,
     },
     Unlinked {
-        life: u32,
+        incarnation: u32,
         to: usize,
     },
     /// A message of another host arrives.
     Arrive {
         from: usize,
         stream: u32,
-        life: u32,
+        incarnation: u32,
         sender: Incarnation,
         message: Message,
         /// Whether the kernel took it while the process was paused. Then it outlives its stream.
@@ -102,7 +102,7 @@ pub enum AtHost {
     },
     /// The result of a health check arrives.
     Probed {
-        life: u32,
+        incarnation: u32,
         probe: ProbeId,
         result: ProbeResult,
     },
@@ -135,20 +135,20 @@ pub enum AtHost {
     /// Another host forwards a request of a client.
     Forwarded {
         from: usize,
-        life: u32,
+        incarnation: u32,
         ticket: u64,
         client: usize,
         request: Request,
         valid: Range<SteadyTime>,
     },
     ForwardAnswered {
-        life: u32,
+        incarnation: u32,
         ticket: u64,
         answer: Option<Answer>,
         state: Option<Arc<PublicationState>>,
     },
     ForwardDeadline {
-        life: u32,
+        incarnation: u32,
         ticket: u64,
     },
 }

@@ -124,7 +124,7 @@ impl World {
             // The whole machine may be gone, and then the connections are not reset.
             let reset = self.clients[session.client].delay() % 10 < 7;
             let what = if reset { AtClient::Lost { connection } } else { self.given_up(session.client, connection) };
-            let after = if reset { MILLI } else { self.clients[session.client].patience() };
+            let after = if reset { MILLI } else { self.clients[session.client].silence_timeout() };
             self.later_at_client(after, session.client, what);
         }
         for from in (0..self.hosts.len()).filter(|from| *from != host) {
@@ -166,7 +166,7 @@ impl World {
         let sessions = self.hosts[host].process.iter().flat_map(|process| &process.sessions);
         let sessions: Vec<_> = sessions.map(|(connection, session)| (*connection, session.client)).collect();
         for (connection, client) in sessions {
-            let (what, after) = (self.given_up(client, connection), self.clients[client].patience());
+            let (what, after) = (self.given_up(client, connection), self.clients[client].silence_timeout());
             self.later_at_client(after, client, what);
         }
     }
@@ -196,10 +196,10 @@ impl World {
     fn stop(&mut self, host: usize) {
         self.hosts[host].down += 1;
         let stopped = &mut self.hosts[host];
-        let life = stopped.life;
+        let incarnation = stopped.incarnation;
         let Some(process) = stopped.process.as_mut().filter(|process| !process.stopping) else { return };
         process.stopping = true;
-        self.at_host(host, AtHost::Terminate { life });
+        self.at_host(host, AtHost::Terminate { incarnation });
     }
 
     /// The client gives up a connection if the host has not answered by then.

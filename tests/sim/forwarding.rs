@@ -20,22 +20,22 @@ const _: () = assert!(FORWARD_DEADLINE < 2 * SECOND);
 
 impl World {
     pub fn at_http(&mut self, host: usize, what: AtHost) {
-        let current = self.hosts[host].process.as_ref().map(|_| self.hosts[host].life);
+        let current = self.hosts[host].process.as_ref().map(|_| self.hosts[host].incarnation);
         match what {
             AtHost::Http { client, ticket, request } => self.called(host, client, ticket, request),
-            AtHost::Forwarded { from, life, ticket, client, request, valid } => {
+            AtHost::Forwarded { from, incarnation, ticket, client, request, valid } => {
                 let serves = self.hosts[host].serves() && self.hosts[host].knows(from);
                 let answered = if serves { self.perform(host, client, &request, Some(valid)) } else { None };
                 let (answer, state) = answered.map_or((None, None), |(answer, state)| (Some(answer), state));
                 if let Some(at) = self.network.once(self.now, host, from) {
-                    let what = AtHost::ForwardAnswered { life, ticket, answer, state };
+                    let what = AtHost::ForwardAnswered { incarnation, ticket, answer, state };
                     self.at(at, Event::Host { host: from, what });
                 }
             }
-            AtHost::ForwardAnswered { life, ticket, answer, state } if current == Some(life) => {
+            AtHost::ForwardAnswered { incarnation, ticket, answer, state } if current == Some(incarnation) => {
                 self.forward_answered(host, ticket, answer, state);
             }
-            AtHost::ForwardDeadline { life, ticket } if current == Some(life) => {
+            AtHost::ForwardDeadline { incarnation, ticket } if current == Some(incarnation) => {
                 self.forward_answered(host, ticket, None, None);
             }
             _ => {}
@@ -59,16 +59,16 @@ impl World {
             self.finish(host, (client, ticket), &request, answer);
             return;
         };
-        let (life, here) = (self.hosts[host].life, self.hosts[host].now(self.now));
+        let (incarnation, here) = (self.hosts[host].incarnation, self.hosts[host].now(self.now));
         let process = self.hosts[host].process.as_mut().expect("it serves");
         process.forwarded.insert(ticket, (client, request.clone(), here.tick));
         let received = process.node.steady_time(here.tick);
         let valid = received..received + FORWARD_DEADLINE / MILLI * 2 / 3;
         if let Some(at) = self.network.once(self.now, host, target) {
-            let what = AtHost::Forwarded { from: host, life, ticket, client, request, valid };
+            let what = AtHost::Forwarded { from: host, incarnation, ticket, client, request, valid };
             self.at(at, Event::Host { host: target, what });
         }
-        self.later_at_host(FORWARD_DEADLINE, host, AtHost::ForwardDeadline { life, ticket });
+        self.later_at_host(FORWARD_DEADLINE, host, AtHost::ForwardDeadline { incarnation, ticket });
     }
 
     fn forward_answered(

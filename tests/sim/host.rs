@@ -40,8 +40,8 @@ pub struct Host {
     pub skew: i64,
     /// When the monotonic clock of the process started.
     ticks_from: Millis,
-    /// Number of the process. Events for an earlier one are ignored.
-    pub life: u32,
+    /// Counts the processes of this host. Events for an earlier incarnation are ignored.
+    pub incarnation: u32,
     pub process: Option<Process>,
     /// The number of faults that pause it.
     pub paused: u32,
@@ -123,7 +123,7 @@ impl Host {
             disk: Disk::empty(number, 0),
             skew,
             ticks_from: 0,
-            life: 0,
+            incarnation: 0,
             process: None,
             paused: 0,
             paused_at: 0,
@@ -146,7 +146,7 @@ impl Host {
 
     pub fn wipe(&mut self, number: usize) {
         self.wiped.push(self.witness());
-        self.disk = Disk::empty(number, self.life);
+        self.disk = Disk::empty(number, self.incarnation);
         self.recorded.clear();
     }
 
@@ -172,7 +172,7 @@ impl Host {
             settings.leases.node = settings.leases.node.with(Sdk::Java, 15_000);
         }
         let node = Node::new(settings, membership, self.now(now), self.disk.ceiling);
-        self.life += 1;
+        self.incarnation += 1;
         self.process = Some(Process {
             node,
             alarm: None,
@@ -306,9 +306,10 @@ pub struct Entry {
 }
 
 impl Disk {
-    fn empty(number: usize, life: u32) -> Self {
+    fn empty(number: usize, incarnation: u32) -> Self {
         // The order of the node ids differs from the order of the hosts.
-        let node = NodeId((0x9E37_79B9_7F4A_7C15 * (1 + number as u128 + 100 * u128::from(life))).rotate_left(61));
+        let node =
+            NodeId((0x9E37_79B9_7F4A_7C15 * (1 + number as u128 + 100 * u128::from(incarnation))).rotate_left(61));
         Self { node, ceiling: 0, entries: BTreeMap::new(), kept_at: JournalTime::default() }
     }
 }

@@ -78,9 +78,9 @@ impl World {
         if of.process.is_none() || !is_to_know || of.members.as_ref() == Some(&self.others(host)) {
             return;
         }
-        let life = of.life;
+        let incarnation = of.incarnation;
         let after = self.network.chance().within(MILLI, TOLD);
-        self.later_at_host(after, host, AtHost::Members { life });
+        self.later_at_host(after, host, AtHost::Members { incarnation });
     }
 
     /// A host gets the list of members, unless all running members are unreachable.
@@ -104,13 +104,13 @@ impl World {
         self.hosts[host].members = Some(others.clone());
         self.hosts[host].members_at = self.now;
         self.feed(host, Input::Membership { members });
-        let life = self.hosts[host].life;
+        let incarnation = self.hosts[host].incarnation;
         for gone in before.iter().filter(|other| !others.contains(other)) {
             self.network.link_mut(host, *gone).close();
             self.break_stream(*gone, host);
         }
         for to in others.into_iter().filter(|other| !before.contains(other)) {
-            self.later_at_host(MILLI, host, AtHost::Dial { life, to });
+            self.later_at_host(MILLI, host, AtHost::Dial { incarnation, to });
         }
         self.oracle.disturbed(self.now);
         self.observe();

@@ -21,7 +21,7 @@ pub const OVERTAKEN: Micros = 3 * SECOND;
 pub enum Stream {
     Closed,
     Dialling,
-    Open { peer: Incarnation, life: u32 },
+    Open { peer: Incarnation, incarnation: u32 },
 }
 
 /// One direction between two hosts, and the stream that the first one opened.
@@ -107,7 +107,7 @@ impl Network {
     /// The host and the stream number of the stream from `from` to this node.
     pub fn leads_to(&self, from: usize, node: NodeId) -> Option<(usize, u32)> {
         (0..self.hosts).find_map(|to| match self.link(from, to).stream {
-            Stream::Open { peer, life } if peer.node == node => Some((to, life)),
+            Stream::Open { peer, incarnation } if peer.node == node => Some((to, incarnation)),
             _ => None,
         })
     }

@@ -154,7 +154,7 @@ pub enum Theme {
 }
 
 /// How long the cluster may need to reach the right state after all faults: confirmation of dead nodes, the longest lease, the
-/// slowest new registration, missing heartbeats, and a reserve.
+/// slowest new registration, missing heartbeats, and a margin.
 pub const SETTLES: Micros = (5 + 55 + 30 + 30 + 20) * SECOND;
 
 impl Plan {

@@ -28,7 +28,8 @@ fn empty_plan(seed: u64, theme: Theme, skews: &[i64], clients: &[Kind], services
     }
 }
 
-/// It had taken over all HTTP clients, whose heartbeats went to the others. Without the restart it expires living instances.
+/// The node had taken over all HTTP clients, whose heartbeats went to the others. Unless it restarts their timeouts, it
+/// expires living instances.
 #[test]
 fn a_node_that_was_alone_restarts_its_heartbeat_timeouts() {
     let plan =
@@ -42,7 +43,7 @@ fn a_node_that_was_alone_restarts_its_heartbeat_timeouts() {
     assert_eq!(run::run(plan).failure, None);
 }
 
-/// They say nothing of the present. Trusting them, it ends a lease before it knows the successor.
+/// Those digests are outdated. If the node trusts them, it ends a lease before it knows the successor.
 #[test]
 fn a_paused_node_distrusts_the_digests_that_waited_for_it() {
     let plan = &mut empty_plan(
@@ -59,7 +60,7 @@ fn a_paused_node_distrusts_the_digests_that_waited_for_it() {
     assert_eq!(run::run(plan).failure, None);
 }
 
-/// It has not replayed the journal yet, so a new one would be empty.
+/// The node has not replayed its journal yet, so a new journal would be empty.
 #[test]
 fn a_node_that_stops_while_loading_keeps_its_journal() {
     let plan = &mut empty_plan(
@@ -98,7 +99,8 @@ fn the_new_id_of_a_member_reaches_a_node_that_is_cut_off_from_it() {
     assert_eq!(run::run(plan).failure, None);
 }
 
-/// No heartbeat is overdue then. Without a deadline of its own, it takes the clients that have moved for dead.
+/// Without streams no heartbeat is overdue. Unless the node has a deadline of its own, it misses the pause, and takes
+/// the clients that have moved for dead.
 #[test]
 fn a_node_without_streams_notices_its_pause() {
     let plan = &mut empty_plan(

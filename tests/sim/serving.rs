@@ -33,28 +33,28 @@ impl World {
             self.hosts[host].inbox.push(what);
             return;
         }
-        let current = self.hosts[host].life;
+        let current = self.hosts[host].incarnation;
         let runs = self.hosts[host].process.is_some();
         match what {
-            AtHost::Alarm { life } if runs && life == current => self.alarm(host),
-            AtHost::Duty { life } if runs && life == current => {
+            AtHost::Alarm { incarnation } if runs && incarnation == current => self.alarm(host),
+            AtHost::Duty { incarnation } if runs && incarnation == current => {
                 self.hosts[host].raise_ceiling(self.now, 0);
                 self.hosts[host].keep_entries(self.now);
-                self.later_at_host(DUTY_PERIOD, host, AtHost::Duty { life });
+                self.later_at_host(DUTY_PERIOD, host, AtHost::Duty { incarnation });
             }
-            AtHost::CeilingStored { life, asked } if runs && life == current => {
+            AtHost::CeilingStored { incarnation, asked } if runs && incarnation == current => {
                 self.hosts[host].raise_ceiling(self.now, asked);
             }
-            AtHost::Terminate { life } if runs && life == current => {
+            AtHost::Terminate { incarnation } if runs && incarnation == current => {
                 self.feed(host, Input::Leave);
-                self.later_at_host(SECOND, host, AtHost::Drain { life, slice: 0 });
+                self.later_at_host(SECOND, host, AtHost::Drain { incarnation, slice: 0 });
             }
-            AtHost::Drain { life, slice } if runs && life == current => self.drain(host, slice),
-            AtHost::Members { life } if runs && life == current => self.told_members(host),
-            AtHost::Probed { life, probe, result } if runs && life == current => {
+            AtHost::Drain { incarnation, slice } if runs && incarnation == current => self.drain(host, slice),
+            AtHost::Members { incarnation } if runs && incarnation == current => self.told_members(host),
+            AtHost::Probed { incarnation, probe, result } if runs && incarnation == current => {
                 self.feed(host, Input::Probed { probe, result });
             }
-            AtHost::Encoded { life, input } if runs && life == current => drop(self.feed(host, *input)),
+            AtHost::Encoded { incarnation, input } if runs && incarnation == current => drop(self.feed(host, *input)),
             AtHost::Probed { .. }
             | AtHost::Encoded { .. }
             | AtHost::Alarm { .. }
@@ -63,9 +63,9 @@ impl World {
             | AtHost::Terminate { .. }
             | AtHost::Drain { .. }
             | AtHost::Members { .. } => {}
-            AtHost::Dial { life, to } => self.dial(host, life, to),
+            AtHost::Dial { incarnation, to } => self.dial(host, incarnation, to),
             what @ AtHost::Dialled { .. } => self.dialled(host, &what),
-            AtHost::Unlinked { life, to } => self.unlinked(host, (life, to), false),
+            AtHost::Unlinked { incarnation, to } => self.unlinked(host, (incarnation, to), false),
             what @ AtHost::Arrive { .. } => self.arrive(host, what),
             AtHost::Open { client, connection } => self.open(host, client, connection),
             AtHost::Close { connection, reason } => self.close(host, connection, reason),
@@ -224,9 +224,9 @@ impl World {
             self.feed(host, Input::Disconnect(session.id, CloseReason::TransportEnded));
             self.later_at_client(MILLI, session.client, AtClient::Lost { connection });
         }
-        let life = self.hosts[host].life;
+        let incarnation = self.hosts[host].incarnation;
         if slice < SLICES {
-            self.later_at_host(SECOND / u64::from(SLICES), host, AtHost::Drain { life, slice: slice + 1 });
+            self.later_at_host(SECOND / u64::from(SLICES), host, AtHost::Drain { incarnation, slice: slice + 1 });
             return;
         }
         self.hosts[host].keep_entries(self.now);

@@ -15,7 +15,7 @@ impl World {
     /// A node sends a message to another one.
     pub fn send(&mut self, from: usize, to: NodeId, message: Message) {
         // Without a stream the message is lost, and the node knows that.
-        let Some((to, life)) = self.network.leads_to(from, to) else { return };
+        let Some((to, incarnation)) = self.network.leads_to(from, to) else { return };
         let message = match self.bug {
             Some(bug) => bug.carry(message, &mut self.told),
             None => Some(message),
@@ -24,7 +24,7 @@ impl World {
         self.take_for_taken(from, to, &message);
         let sender = self.hosts[from].process.as_ref().expect("it speaks").node.cluster().this;
         let stream = self.network.link(from, to).number;
-        let arrives = |message| AtHost::Arrive { from, stream, life, sender, message, buffered: false };
+        let arrives = |message| AtHost::Arrive { from, stream, incarnation, sender, message, buffered: false };
         match self.network.send(self.now, from, to) {
             Fate::Arrives(at) => self.at(at, Event::Host { host: to, what: arrives(message) }),
             Fate::Twice(first, second) => {
@@ -71,23 +71,23 @@ impl World {
     }
 
     pub fn arrive(&mut self, host: usize, what: AtHost) {
-        let AtHost::Arrive { from, stream, life, sender, message, buffered } = what else { return };
+        let AtHost::Arrive { from, stream, incarnation, sender, message, buffered } = what else { return };
         let link = self.network.link_mut(from, host);
         let current = link.number == stream;
         if current {
             link.in_flight = link.in_flight.saturating_sub(1);
         }
         // The messages of an earlier stream are lost. A wild network delivers them all the same.
-        if self.hosts[host].life != life || !(current || buffered || self.plan.wild) {
+        if self.hosts[host].incarnation != incarnation || !(current || buffered || self.plan.wild) {
             return;
         }
         let address = self.hosts[from].address.clone();
         self.feed(host, Input::Peer { address, from: sender, message });
     }
 
-    pub fn dial(&mut self, host: usize, life: u32, to: usize) {
+    pub fn dial(&mut self, host: usize, incarnation: u32, to: usize) {
         let is_free = matches!(self.network.link(host, to).stream, Stream::Closed);
-        if self.hosts[host].life != life
+        if self.hosts[host].incarnation != incarnation
             || self.hosts[host].process.is_none()
             || !self.hosts[host].knows(to)
             || !is_free
@@ -103,10 +103,10 @@ impl World {
             target if !target.knows(host) => (trip, None),
             target => {
                 vacant = target.process.is_none();
-                (trip, target.process.as_ref().map(|process| (target.life, process.node.cluster().this)))
+                (trip, target.process.as_ref().map(|process| (target.incarnation, process.node.cluster().this)))
             }
         };
-        self.later_at_host(after, host, AtHost::Dialled { life, to, stream, outcome, vacant });
+        self.later_at_host(after, host, AtHost::Dialled { incarnation, to, stream, outcome, vacant });
     }
 
     /// An attempt to connect that hung during a cut may succeed as soon as the path works.
@@ -114,23 +114,25 @@ impl World {
         let hangs = matches!(self.network.link(host, to).stream, Stream::Dialling);
         if hangs && !self.network.is_cut(host, to) && self.network.chance().percent(70) {
             self.network.link_mut(host, to).close();
-            self.later_at_host(MILLI, host, AtHost::Dial { life: self.hosts[host].life, to });
+            self.later_at_host(MILLI, host, AtHost::Dial { incarnation: self.hosts[host].incarnation, to });
         }
     }
 
     pub fn dialled(&mut self, host: usize, what: &AtHost) {
-        let &AtHost::Dialled { life, to, stream, outcome, vacant } = what else { return };
-        if self.hosts[host].life != life || self.network.link(host, to).number != stream {
+        let &AtHost::Dialled { incarnation, to, stream, outcome, vacant } = what else { return };
+        if self.hosts[host].incarnation != incarnation || self.network.link(host, to).number != stream {
             return;
         }
         let target = &self.hosts[to];
-        let there = outcome.filter(|(life, _)| target.life == *life && target.process.is_some() && target.knows(host));
-        let Some((peer_life, peer)) = there else {
-            self.unlinked(host, (life, to), vacant);
+        let there = outcome.filter(|(incarnation, _)| {
+            target.incarnation == *incarnation && target.process.is_some() && target.knows(host)
+        });
+        let Some((peer_incarnation, peer)) = there else {
+            self.unlinked(host, (incarnation, to), vacant);
             return;
         };
         let link = self.network.link_mut(host, to);
-        link.stream = Stream::Open { peer, life: peer_life };
+        link.stream = Stream::Open { peer, incarnation: peer_incarnation };
         link.failures = 0;
         let address = self.hosts[to].address.clone();
         self.feed(host, Input::Linked { address, peer });
@@ -141,8 +143,8 @@ impl World {
     }
 
     /// The host learns that it has no stream, and tries again after a pause.
-    pub fn unlinked(&mut self, host: usize, (life, to): (u32, usize), vacant: bool) {
-        if self.hosts[host].life != life || self.hosts[host].process.is_none() {
+    pub fn unlinked(&mut self, host: usize, (incarnation, to): (u32, usize), vacant: bool) {
+        if self.hosts[host].incarnation != incarnation || self.hosts[host].process.is_none() {
             return;
         }
         let link = self.network.link_mut(host, to);
@@ -153,14 +155,14 @@ impl World {
         let pause = link.backoff();
         let address = self.hosts[to].address.clone();
         self.feed(host, Input::Unlinked { address, vacant });
-        self.later_at_host(pause, host, AtHost::Dial { life, to });
+        self.later_at_host(pause, host, AtHost::Dial { incarnation, to });
     }
 
     pub fn break_stream(&mut self, from: usize, to: usize) {
         if matches!(self.network.link(from, to).stream, Stream::Open { .. }) {
             self.network.link_mut(from, to).close();
-            let life = self.hosts[from].life;
-            self.later_at_host(MILLI, from, AtHost::Unlinked { life, to });
+            let incarnation = self.hosts[from].incarnation;
+            self.later_at_host(MILLI, from, AtHost::Unlinked { incarnation, to });
         }
     }
 
@@ -175,7 +177,7 @@ impl World {
         let target = &self.hosts[to];
         // This is another process, which does not know the stream.
         let other = match self.network.link(from, to).stream {
-            Stream::Open { life, .. } => target.process.is_none() || target.life != life,
+            Stream::Open { incarnation, .. } => target.process.is_none() || target.incarnation != incarnation,
             Stream::Closed | Stream::Dialling => false,
         };
         let dead = other || self.network.is_cut(from, to) || target.paused > 0;
@@ -187,11 +189,11 @@ impl World {
     /// Delivers the messages that waited for the path.
     pub fn release(&mut self, from: usize, to: usize) {
         let link = self.network.link_mut(from, to);
-        let (stream, Stream::Open { life, .. }) = (link.number, &link.stream) else { return };
-        let life = *life;
+        let (stream, Stream::Open { incarnation, .. }) = (link.number, &link.stream) else { return };
+        let incarnation = *incarnation;
         for (sender, message) in std::mem::take(&mut link.held) {
             let at = self.network.link_mut(from, to).released(self.now);
-            let what = AtHost::Arrive { from, stream, life, sender, message, buffered: false };
+            let what = AtHost::Arrive { from, stream, incarnation, sender, message, buffered: false };
             self.at(at, Event::Host { host: to, what });
         }
     }

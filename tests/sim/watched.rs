@@ -1,4 +1,4 @@
-//! What somebody knows who applies all events of a watcher, and whether that is what a query shows.
+//! A watcher that applies all events, and checks that the result equals a query.
 //!
 //! Used by the simulator and by the tests of the node.
 

@@ -189,17 +189,17 @@ impl World {
         let peers: Vec<_> = members.iter().map(|other| self.hosts[*other].address.clone()).collect();
         let started = &mut self.hosts[host];
         started.start(self.now, peers, self.bug);
-        let (life, entries) = (started.life, started.disk.entries.len());
-        self.note(|| format!("host {host} starts, life {life}, with {entries} entries"));
+        let (incarnation, entries) = (started.incarnation, started.disk.entries.len());
+        self.note(|| format!("host {host} starts, incarnation {incarnation}, with {entries} entries"));
         self.oracle.started(host, self.now);
         for to in (0..self.hosts.len()).filter(|to| *to != host) {
             self.network.link_mut(host, to).close();
         }
         for to in members {
-            self.later_at_host(1_000, host, AtHost::Dial { life, to });
+            self.later_at_host(1_000, host, AtHost::Dial { incarnation, to });
         }
         self.later_told(host);
-        self.later_at_host(DUTY_PERIOD, host, AtHost::Duty { life });
+        self.later_at_host(DUTY_PERIOD, host, AtHost::Duty { incarnation });
         self.arm(host);
         self.observe();
     }
@@ -237,11 +237,11 @@ impl World {
         let armed = &mut self.hosts[host];
         let Some(deadline) = armed.process.as_ref().and_then(|process| process.node.next_deadline()) else { return };
         let at = armed.reaches(deadline).max(now);
-        let life = armed.life;
+        let incarnation = armed.incarnation;
         let Some(process) = &mut armed.process else { return };
         if process.alarm.is_none_or(|alarm| at < alarm) {
             process.alarm = Some(at);
-            self.at(at, Event::Host { host, what: AtHost::Alarm { life } });
+            self.at(at, Event::Host { host, what: AtHost::Alarm { incarnation } });
         }
     }
 
@@ -268,11 +268,15 @@ impl World {
         }
         match output {
             Output::Encode(task) => {
-                let (life, tick) = (self.hosts[host].life, self.hosts[host].now(self.now).tick);
+                let (incarnation, tick) = (self.hosts[host].incarnation, self.hosts[host].now(self.now).tick);
                 let Some(input) = self.hosts[host].reader().map(|reader| reader.encode(tick, task)) else { return };
                 if self.plan.seed.is_multiple_of(3) {
                     // As long as for a large service. Results overtake each other.
-                    self.later_at_host(self.now % 23 * MILLI, host, AtHost::Encoded { life, input: Box::new(input) });
+                    self.later_at_host(
+                        self.now % 23 * MILLI,
+                        host,
+                        AtHost::Encoded { incarnation, input: Box::new(input) },
+                    );
                 } else {
                     self.feed(host, input);
                 }
@@ -287,8 +291,8 @@ impl World {
             },
             Output::Peer { to, message } => self.send(host, to, message),
             Output::Ceiling(asked) => {
-                let life = self.hosts[host].life;
-                self.later_at_host(DISK_SYNC, host, AtHost::CeilingStored { life, asked });
+                let incarnation = self.hosts[host].incarnation;
+                self.later_at_host(DISK_SYNC, host, AtHost::CeilingStored { incarnation, asked });
             }
             Output::Resumed(_) => self.detect_all(host),
             Output::Loaded => {
@@ -296,8 +300,8 @@ impl World {
                 self.observe();
             }
             Output::Left => {
-                let life = self.hosts[host].life;
-                self.later_at_host(0, host, AtHost::Drain { life, slice: 0 });
+                let incarnation = self.hosts[host].incarnation;
+                self.later_at_host(0, host, AtHost::Drain { incarnation, slice: 0 });
             }
             Output::Probe(_) | Output::HealthChanged(_) => self.carry_out_probe(host, &output),
             Output::ServiceChanged(_) | Output::ConfigChanged(_) => {

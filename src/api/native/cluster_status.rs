@@ -42,7 +42,7 @@ fn member(detail: MemberDetail) -> Value {
         "owns": detail.owns,
         "behind": detail.behind,
         "verified": detail.verified,
-        "hasAll": detail.has_all,
+        "hasAll": detail.replicas_verified,
     })
 }
 
@@ -124,7 +124,7 @@ mod tests {
             owns: 3,
             behind: 2,
             verified: Some(10),
-            has_all: None,
+            replicas_verified: None,
         };
         let shown = to_json(&cluster, vec![detail(heard, Some(5)), detail(never, None)], Status::default());
         let id = |last: char| format!("{}{last}", "0".repeat(31));

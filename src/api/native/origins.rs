@@ -48,7 +48,7 @@ pub(super) const LINK: [Param; 10] = [
     CA,
     FORCE,
     Param::text("services", "prod:*:*", "`namespace:group:service`. Each part may end with `*`. Default: all."),
-    Param::integer("priority", "1", "The reserve with the lowest number is used first. Default: 1."),
+    Param::integer("priority", "1", "The standby site with the lowest number is used first. Default: 1."),
     Param::integer(
         "holdMillis",
         "30000",

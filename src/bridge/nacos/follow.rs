@@ -212,7 +212,12 @@ impl NacosMirror<'_> {
         if let (Err(_), SourceItem::Service(key)) = (&read, &item) {
             task.importer.lock().keep(task.views(), key);
         }
-        self.shared.queue.lock().end(&item, digest, wanted && subscribed.is_ok(), read.is_err() || subscribed.is_err());
+        self.shared.queue.lock().finish_read(
+            &item,
+            digest,
+            wanted && subscribed.is_ok(),
+            read.is_err() || subscribed.is_err(),
+        );
         let mut differences = read.unwrap_or_else(|error| {
             // Known blockers stay, so that a waiver of the failed read does not waive them too.
             let failure = item.unreadable(&error);

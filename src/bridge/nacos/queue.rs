@@ -52,7 +52,7 @@ pub(super) struct ItemState {
     pub(super) is_subscribed: bool,
     /// Since when a change waits.
     pub(super) changed: Option<Tick>,
-    /// Whether neither side names it any more. It is forgotten after the next read.
+    /// Whether neither side names it any more. It is forgotten after a read that leaves it unsubscribed.
     pub(super) is_obsolete: bool,
     /// What the last read has found.
     digest: Option<PushDigest>,
@@ -155,8 +155,8 @@ impl ReadQueue {
         }
     }
 
-    /// Takes the next item to read, urgent items first, and marks it as running until [`Self::end`]. Also returns its
-    /// previous state.
+    /// Takes the next item to read, urgent items first, and marks it as running until [`Self::finish_read`]. Also
+    /// returns its previous state.
     pub(super) fn begin(&mut self, urgent_only: bool) -> Option<(SourceItem, ItemState)> {
         let item = self.urgent.pop_front().or_else(|| if urgent_only { None } else { self.backlog.pop_first() })?;
         let state = self.items.get_mut(&item)?;
@@ -167,9 +167,19 @@ impl ReadQueue {
         Some((item, before))
     }
 
-    /// Records the outcome of a read. Queues the item again if it has changed meanwhile or has failed for the first
-    /// time, and forgets it if it is obsolete. `digest` is that of the instances that were read.
-    pub(super) fn end(&mut self, item: &SourceItem, digest: Option<PushDigest>, is_subscribed: bool, has_failed: bool) {
+    /// Records the outcome of a read. `digest` is that of the instances that were read. Queues the item again if it has
+    /// changed meanwhile or has failed for the first time. Otherwise forgets an obsolete item, unless it is still
+    /// subscribed.
+    ///
+    /// After [`ATTEMPTS`] failures in a row, the item no longer holds up the first copy. It is then in `failing` until
+    /// a read succeeds or finds it obsolete.
+    pub(super) fn finish_read(
+        &mut self,
+        item: &SourceItem,
+        digest: Option<PushDigest>,
+        is_subscribed: bool,
+        has_failed: bool,
+    ) {
         let Some(state) = self.items.get_mut(item) else { return };
         state.is_running = false;
         state.is_subscribed = is_subscribed;
@@ -222,7 +232,7 @@ mod tests {
                 queue.add(&item, None);
                 assert!(queue.begin(false).is_some());
                 pushes[..early].iter().for_each(|digest| queue.pushed(&names, *digest, Tick::default()));
-                queue.end(&item, same, true, false);
+                queue.finish_read(&item, same, true, false);
                 pushes[early..].iter().for_each(|digest| queue.pushed(&names, *digest, Tick::default()));
                 assert_eq!(queue.begin(true).is_none(), pushes == [same], "{pushes:?}, {early} during the read");
             }

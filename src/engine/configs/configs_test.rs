@@ -29,7 +29,7 @@ fn configs_are_listed_and_counted_by_namespace() {
 }
 
 #[test]
-fn clients_are_told_only_of_what_they_get() {
+fn listeners_are_notified_only_of_changes_that_they_can_see() {
     let (mut configs, one) = (empty(), config("", "a", "one"));
     let beta = |addresses: &str| Config { audience: Audience::Beta(addresses.into()), ..one.clone() };
     let content = ConfigChange::Content(one.key.clone());

@@ -1,4 +1,4 @@
-//! Tasks, versions, tombstones and comparisons one by one.
+//! Unit tests of sync tasks, versions, tombstones and the comparison of states.
 
 use roster_model::{
     Attributes, ClientId, HybridTime, Instance, Millis, NodeId, Now, Publication, Published, ServiceKey,
@@ -13,12 +13,12 @@ use crate::{
 
 const WINDOW: Millis = MemberSettings::DEFAULT.sync_window;
 
-/// Lives of the nodes of these tests: this one is 1, the others are members 0 and 1.
-pub(super) const OWN: Incarnation = life(1);
-pub(super) const OTHER: Incarnation = life(2);
-pub(super) const THIRD: Incarnation = life(3);
+/// The incarnations in these tests. Node 1 is under test. Nodes 2 and 3 are its members with the indexes 0 and 1.
+pub(super) const OWN: Incarnation = incarnation(1);
+pub(super) const OTHER: Incarnation = incarnation(2);
+pub(super) const THIRD: Incarnation = incarnation(3);
 
-pub(super) const fn life(node: u128) -> Incarnation {
+pub(super) const fn incarnation(node: u128) -> Incarnation {
     Incarnation { node: NodeId(node), since: 1 }
 }
 
@@ -31,13 +31,13 @@ pub(super) fn instances(ports: impl IntoIterator<Item = u16>) -> Published {
     Published::Batch(ports.into_iter().map(instance).collect())
 }
 
-/// What a client publishes for the one service of these tests.
+/// The id of a client's publication for `s`, the only service of these tests.
 pub(super) fn of(client: &str) -> PublicationId {
     PublicationId { client: client.into(), service: Arc::new(key("s")) }
 }
 
-/// What some node says of a client: that it publishes this port, or nothing for port 0.
-pub(super) fn told(id: &str, time: u64, owner: Incarnation, port: u16) -> PublicationState {
+/// The state in which the client `id` publishes this port, as `owner` would send it. Port 0 makes a removal.
+pub(super) fn state_of(id: &str, time: u64, owner: Incarnation, port: u16) -> PublicationState {
     let publication =
         Publication { published: HybridTime(time), rank: SteadyTime(0), beating: false, content: instances([port]) };
     PublicationState {
@@ -60,21 +60,21 @@ fn ports(state: &PublicationState) -> Vec<u16> {
 /// A client, and the ports it publishes.
 type ClientPorts = (String, Vec<u16>);
 
-/// Members of which these are up.
+/// A member list in which all of `others` are up and serve.
 fn members(others: &[Incarnation]) -> Members {
-    let address = |life: &Incarnation| compact_str::format_compact!("n{}:1", life.node.0);
+    let address = |incarnation: &Incarnation| compact_str::format_compact!("n{}:1", incarnation.node.0);
     let addresses: Vec<_> = others.iter().map(address).collect();
     let mut members = Members::new(MemberSettings::DEFAULT, OWN, "own:1".into(), &addresses, false);
     members.phase = Phase::Serving;
-    for life in others {
-        let peer = &mut members.identify(&address(life), *life).expect("a member").peer;
+    for incarnation in others {
+        let peer = &mut members.identify(&address(incarnation), *incarnation).expect("a member").peer;
         (peer.state, peer.phase) = (MemberState::Up, Phase::Serving);
     }
     members.publish();
     members
 }
 
-/// One node's side, with a registry, and members that are what the test says.
+/// The Distro state and the registry of one node. The test plays the other members.
 pub(super) struct Side {
     pub(super) registry: Registry,
     pub(super) distro: Distro,
@@ -84,7 +84,7 @@ pub(super) struct Side {
 }
 
 impl Side {
-    /// The others are up, and nothing was said to them yet.
+    /// A node whose two members are up, but have no stream yet.
     pub(super) fn new() -> Self {
         let registry = Registry::new(RegistryLimits {
             empty_service_expiry: 60_000,
@@ -102,7 +102,7 @@ impl Side {
         }
     }
 
-    /// Both others are linked and have been told that there is nothing.
+    /// A node with streams to both members, after the initial sync of its empty registry.
     pub(super) fn linked() -> Self {
         let mut side = Self::new();
         side.link(0);
@@ -115,14 +115,14 @@ impl Side {
         self.link_to(index, [OTHER, THIRD][index]);
     }
 
-    fn link_to(&mut self, index: usize, life: Incarnation) {
+    fn link_to(&mut self, index: usize, incarnation: Incarnation) {
         let now = self.now;
-        self.member(index).progress.linked(now, life);
+        self.member(index).progress.stream_opened(now, incarnation);
     }
 
     pub(super) fn unlink(&mut self, index: usize) {
         let now = self.now;
-        self.member(index).progress.unlinked(now, false);
+        self.member(index).progress.stream_closed(now, false);
     }
 
     /// The member with this index.
@@ -135,7 +135,7 @@ impl Side {
         self.member(index).progress.acknowledged(now, number);
     }
 
-    /// What the member with index 0 is asked for, when it says that `owner` has these contents.
+    /// The publications that this node requests from member 0, after it has received these bucket contents of `owner`.
     pub(super) fn differences(
         &mut self,
         owner: Incarnation,
@@ -164,7 +164,7 @@ impl Side {
         self.assert_invariants();
     }
 
-    /// For many: the check looks at all of them.
+    /// Skips the check of invariants, which reads all publications and is too slow for tests with many.
     fn publish_unchecked(&mut self, id: &str, content: Published) {
         let location = self.change(|registry| {
             registry.connect(&id.into(), Attributes::default());
@@ -177,7 +177,7 @@ impl Side {
         });
     }
 
-    /// Sums of what is held of a node's clients.
+    /// The digest of the publications of `owner` that this node has.
     pub(super) fn held(&self, owner: Incarnation) -> Box<[Bucket]> {
         self.distro.records.buckets(owner).into()
     }
@@ -189,7 +189,7 @@ impl Side {
         self.assert_invariants();
     }
 
-    /// As the node takes what is news.
+    /// Merges a received state as a node does: applies it if it is newer. Returns the result of the comparison.
     pub(super) fn learn(&mut self, state: &PublicationState) -> StateComparison {
         let judgement = self.distro.compare_state(state, true, &self.registry);
         if judgement == StateComparison::Newer {
@@ -211,16 +211,16 @@ impl Side {
         self.registry.find(&id.service).zip(self.registry.client_no(&id.client))
     }
 
-    /// A member comes or goes, which shows in the cluster too.
+    /// Applies the transition of a member, both to the member list and to Distro.
     pub(super) fn note(&mut self, transition: Transition) {
-        let (life, state, phase) = match transition {
-            Transition::Returned(life) => (life, MemberState::Up, Phase::Serving),
-            Transition::Leaving(life) => (life, MemberState::Up, Phase::Leaving),
-            Transition::Confirmed(life) | Transition::GivenUp(life) | Transition::Replaced(life) => {
-                (life, MemberState::Down, Phase::Serving)
-            }
+        let (incarnation, state, phase) = match transition {
+            Transition::Returned(incarnation) => (incarnation, MemberState::Up, Phase::Serving),
+            Transition::Leaving(incarnation) => (incarnation, MemberState::Up, Phase::Leaving),
+            Transition::Confirmed(incarnation)
+            | Transition::GivenUp(incarnation)
+            | Transition::Replaced(incarnation) => (incarnation, MemberState::Down, Phase::Serving),
         };
-        let peer = &mut self.members.get_mut(life.node).expect("a member").peer;
+        let peer = &mut self.members.get_mut(incarnation.node).expect("a member").peer;
         (peer.state, peer.phase) = (state, phase);
         self.members.transitions.push(transition);
         self.distro.apply_transitions(self.now, &self.registry, &mut self.members);
@@ -245,7 +245,7 @@ impl Side {
         out.into_iter().map(|(to, message)| (index(to), message)).collect()
     }
 
-    /// What is sent to a member at this moment: numbers, and the ports that each client of them publishes.
+    /// Polls until no sync message is left. Returns those for one member: each with its number, clients and ports.
     pub(super) fn sent(&mut self, index: usize) -> Vec<(u64, Vec<ClientPorts>)> {
         let sync = |(to, message)| match message {
             Message::Sync { number, states } if to == index => {
@@ -264,7 +264,7 @@ impl Side {
         }
     }
 
-    /// Sends and acknowledges all that there is for all.
+    /// Sends all pending states to all members, and acknowledges them.
     pub(super) fn settle(&mut self) {
         for _ in 0..3 {
             for (index, message) in self.poll() {
@@ -276,7 +276,7 @@ impl Side {
         }
     }
 
-    /// Lets time pass from one due time to the next, and says what came due when.
+    /// Advances from deadline to deadline until `end`. Returns the lease actions, each with the time since the call.
     pub(super) fn expire_until(&mut self, end: Tick) -> Vec<(Millis, LeaseAction)> {
         let (mut found, began) = (Vec::new(), self.now);
         while let Some(due) = self.next_due().filter(|due| *due <= end) {
@@ -298,7 +298,7 @@ impl Side {
     }
 }
 
-/// What a node of these tests makes of whatever was.
+/// The next version that the node under test makes after `before`.
 pub(super) fn later(before: Version) -> Version {
     before.written(SteadyTime(0), before.heard.next(), OWN.node)
 }
@@ -308,39 +308,39 @@ pub(super) fn shown(id: &str, ports: &[u16]) -> ClientPorts {
 }
 
 #[test]
-fn what_is_newer_counts_and_nothing_else() {
+fn only_a_newer_state_is_applied() {
     use StateComparison::{Known, Newer, Older, Ours};
     let mut side = Side::linked();
-    assert_eq!(side.learn(&told("a", 5, OTHER, 1)), Newer);
-    assert_eq!(side.learn(&told("a", 5, OTHER, 1)), Known);
-    assert_eq!(side.learn(&told("a", 4, OTHER, 2)), Older);
-    assert_eq!(side.learn(&told("a", 5, THIRD, 3)), Newer, "of one moment the greater node wins on all nodes");
-    assert_eq!(side.learn(&told("a", 5, OTHER, 1)), Older);
-    assert_eq!(side.learn(&told("a", 6, OTHER, 0)), Newer);
-    assert_eq!(side.learn(&told("a", 5, THIRD, 3)), Older, "gone is gone");
-    assert_eq!(side.learn(&told("a", 7, THIRD, 4)), Newer, "unless it is there again");
+    assert_eq!(side.learn(&state_of("a", 5, OTHER, 1)), Newer);
+    assert_eq!(side.learn(&state_of("a", 5, OTHER, 1)), Known);
+    assert_eq!(side.learn(&state_of("a", 4, OTHER, 2)), Older);
+    assert_eq!(side.learn(&state_of("a", 5, THIRD, 3)), Newer, "of one moment the greater node wins on all nodes");
+    assert_eq!(side.learn(&state_of("a", 5, OTHER, 1)), Older);
+    assert_eq!(side.learn(&state_of("a", 6, OTHER, 0)), Newer);
+    assert_eq!(side.learn(&state_of("a", 5, THIRD, 3)), Older, "gone is gone");
+    assert_eq!(side.learn(&state_of("a", 7, THIRD, 4)), Newer, "unless it is there again");
 
-    let spoilt = told("a", 7, THIRD, 5);
+    let spoilt = state_of("a", 7, THIRD, 5);
     assert_eq!(side.distro.compare_state(&spoilt, false, &side.registry), Known, "nobody but its owner");
     assert_eq!(side.distro.compare_state(&spoilt, true, &side.registry), Newer, "corrects what has the same version");
 
     side.publish("own", instances([1]));
-    assert_eq!(side.learn(&told("own", u64::MAX, OTHER, 2)), Ours, "nobody else has its connection");
-    assert_eq!(side.learn(&told("b", 9, OWN, 2)), Ours, "of its own clients this node alone can tell");
+    assert_eq!(side.learn(&state_of("own", u64::MAX, OTHER, 2)), Ours, "nobody else has its connection");
+    assert_eq!(side.learn(&state_of("b", 9, OWN, 2)), Ours, "of its own clients this node alone can tell");
     assert_eq!(side.counts().taken, 4);
 }
 
 #[test]
 fn a_member_that_holds_something_older_is_corrected() {
     let mut side = Side::linked();
-    side.learn(&told("a", 5, THIRD, 1));
+    side.learn(&state_of("a", 5, THIRD, 1));
     side.distro.correct(side.now, side.members.get_mut(OTHER.node).expect("a member"), &of("a"));
     assert_eq!(side.sent(0), [(1, vec![shown("a", &[1])])]);
     assert_eq!(side.counts().stale, 1);
 }
 
 #[test]
-fn marks_merge_and_the_newest_is_sent() {
+fn sync_tasks_merge_and_the_newest_state_is_sent() {
     let mut side = Side::linked();
     side.publish("a", instances([1]));
     assert_eq!(side.sent(0), [(1, vec![shown("a", &[1])])], "the first goes at once");
@@ -355,10 +355,10 @@ fn marks_merge_and_the_newest_is_sent() {
 }
 
 #[test]
-fn news_of_the_owner_replace_what_was_to_be_told() {
+fn a_newer_state_from_the_owner_cancels_pending_sync_tasks() {
     let mut side = Side::linked();
     side.publish("10.0.0.1:1#true", instances([1]));
-    assert_eq!(side.learn(&told("10.0.0.1:1#true", u64::MAX, OTHER, 2)), StateComparison::Newer);
+    assert_eq!(side.learn(&state_of("10.0.0.1:1#true", u64::MAX, OTHER, 2)), StateComparison::Newer);
     assert_eq!((side.sent(1), side.counts().pending), (vec![], 0));
 }
 
@@ -391,7 +391,7 @@ fn messages_are_bounded_in_states_and_instances_and_number() {
 }
 
 #[test]
-fn what_is_not_acknowledged_is_sent_again_ever_later() {
+fn unacknowledged_states_are_resent_with_backoff() {
     let mut side = Side::linked();
     side.publish("a", instances([1]));
     let mut times = Vec::new();
@@ -420,7 +420,7 @@ fn what_is_not_acknowledged_is_sent_again_ever_later() {
 }
 
 #[test]
-fn what_was_on_its_way_when_a_stream_ended_is_told_again() {
+fn states_in_flight_are_resent_after_a_stream_ends() {
     let mut side = Side::linked();
     side.publish("a", instances([1]));
     side.publish("b", instances([1]));
@@ -437,11 +437,11 @@ fn what_was_on_its_way_when_a_stream_ended_is_told_again() {
 }
 
 #[test]
-fn a_new_incarnation_is_told_of_what_is_ours_or_nobodys() {
+fn a_new_incarnation_receives_own_and_ownerless_publications() {
     let mut side = Side::new();
     side.publish("own", instances([1]));
-    side.learn(&told("thirds", 5, THIRD, 2));
-    side.learn(&told("nobodys", 5, life(9), 3));
+    side.learn(&state_of("thirds", 5, THIRD, 2));
+    side.learn(&state_of("nobodys", 5, incarnation(9), 3));
     side.member(1).heard = Some(side.now);
     side.link(1);
     side.link(0);
@@ -449,14 +449,14 @@ fn a_new_incarnation_is_told_of_what_is_ours_or_nobodys() {
     side.taken(0, 1);
     side.unlink(0);
     side.link(0);
-    assert_eq!(side.sent(0), [], "the same life knows it");
+    assert_eq!(side.sent(0), [], "the same incarnation knows it");
     side.unlink(1);
     side.link_to(0, Incarnation { since: 2, ..OTHER });
     assert_eq!(side.sent(0)[0].1.len(), 3, "the third may be dead");
 }
 
 #[test]
-fn a_tombstone_is_kept_until_all_know_it() {
+fn a_tombstone_is_kept_until_all_members_have_it() {
     let mut side = Side::linked();
     side.publish("a", instances([1]));
     side.settle();
@@ -465,7 +465,7 @@ fn a_tombstone_is_kept_until_all_know_it() {
     let dead = side.now;
     let version = side.distro.records.get(side.distro.records.find(&of("a")).expect("kept")).version();
     assert_eq!(
-        side.distro.compare_state(&told("a", version.time.0 - 1, OTHER, 1), true, &side.registry),
+        side.distro.compare_state(&state_of("a", version.time.0 - 1, OTHER, 1), true, &side.registry),
         StateComparison::Older
     );
     side.expire_until(dead + 3 * limits::TOMBSTONE_MILLIS);
@@ -483,9 +483,9 @@ fn tombstones_are_bounded_and_a_node_alone_needs_none() {
     side.disconnect("a");
     assert_eq!(side.counts().records, 0, "there is nobody to bring it back");
     (side.distro, side.members) = (Distro::new(OWN, LeaseSettings::DEFAULT), members(&[OTHER, THIRD]));
-    let gone = told("", 1, OTHER, 0);
-    for grave in 0..=limits::TOMBSTONES {
-        let client = ClientId::from(compact_str::format_compact!("g{grave:06}").as_str());
+    let gone = state_of("", 1, OTHER, 0);
+    for tombstone in 0..=limits::TOMBSTONES {
+        let client = ClientId::from(compact_str::format_compact!("g{tombstone:06}").as_str());
         let id = PublicationId { client, service: gone.id.service.clone() };
         side.distro.record_replica(
             side.now,

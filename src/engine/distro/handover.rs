@@ -62,7 +62,8 @@ impl Distro {
                 continue;
             };
             let record = self.records.get(number);
-            let (hold, owner) = (*hold, Incarnation::detached(self.this.node, hold.since));
+            let hold = *hold;
+            let owner = Incarnation::detached(self.this.node, hold.since);
             self.records.put(&record.id.clone(), record.location, record.version(), owner, record.hash());
             self.orphans.add(number, Lease::new(hold.closed), hold.until.max(now));
             self.note_lease(now, number);
@@ -125,6 +126,8 @@ impl Distro {
     /// Ends the leases of what a local client published over earlier connections, because it has now removed or
     /// overwritten the same addresses (`ended`). Otherwise the old instances would reappear. Returns the publications
     /// that the caller must remove from the registry.
+    ///
+    /// Their tombstones name the client as the successor, and are scheduled for all members.
     pub(crate) fn end_replaced(
         &mut self,
         now: Tick,

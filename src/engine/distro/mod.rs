@@ -186,6 +186,8 @@ impl Distro {
 
     /// Records a write by a local client: this node becomes the owner, and a sync task is scheduled for each member.
     /// `next` computes the new version from the previous one.
+    ///
+    /// Cancels the lease, tombstone or pending takeover of the publication, if it has one.
     pub(crate) fn record_write(
         &mut self,
         now: Tick,
@@ -292,6 +294,8 @@ impl Distro {
 
     /// Records a state from another node or the journal that the registry has just applied, and starts its lease or
     /// takeover if it needs one. `location` is its place in the registry, or None if the state is a removal.
+    ///
+    /// Cancels this node's pending sync tasks for the publication, because its owner sends the newer state itself.
     pub(crate) fn record_replica(
         &mut self,
         now: Tick,

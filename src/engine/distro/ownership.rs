@@ -66,6 +66,8 @@ impl Distro {
     /// Applies changes of the members: records which incarnations have ended, publishes the new cluster view, and
     /// begins a scan that gives the affected replicas a lease or a new owner. [`Distro::expire`] continues the scan.
     /// Returns the previous view if the view changed.
+    ///
+    /// A changed view also makes the node heartbeats due early, and delays the early expiry of tombstones.
     pub(crate) fn apply_transitions(
         &mut self,
         now: Tick,
@@ -142,6 +144,8 @@ impl Distro {
     /// A replica of an HTTP client is checked for a takeover. A replica of a gRPC client gets a lease if its owner is
     /// dead, and loses the lease if the owner is back. `lease` returns the end of the new lease, or None to keep the
     /// current one.
+    ///
+    /// Also marks the replica for the journal, because whether it is saved depends on whether its owner is alive.
     pub(super) fn reconcile(
         &mut self,
         now: Tick,
@@ -153,7 +157,6 @@ impl Distro {
         if record.owner() == self.this || record.location.is_none() {
             return;
         }
-        // Whether this node keeps it on disk depends on whether its owner lives.
         self.records.dirty.mark(number);
         let record = self.records.get(number);
         let is_alive = cluster.is_alive(record.owner());
@@ -222,6 +225,9 @@ impl Distro {
     ///
     /// `may_remove` lets self-preservation delay a removal. `next` computes the version of a publication that is taken
     /// over.
+    ///
+    /// A lease that is due is extended instead, by up to its own length, while the client may have registered at a
+    /// member that this node does not hear.
     pub(crate) fn expire(
         &mut self,
         now: Tick,
@@ -323,7 +329,7 @@ impl Distro {
             return None;
         }
         // Take clients from a live owner only after a full sync with it: either side may be stale.
-        let is_synced = members.get_mut(owner.node).is_some_and(|member| member.has_all.is_some());
+        let is_synced = members.get_mut(owner.node).is_some_and(|member| member.replicas_verified.is_some());
         if cluster.phase != Phase::Serving || (is_alive && !is_synced) {
             self.takeovers.add(number, (), now + limits::REPAIR_MILLIS);
             return None;

@@ -1,4 +1,4 @@
-//! What becomes of clients when members come and go: leases, and who takes over.
+//! Leases and takeovers when members die, leave or return.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use roster_model::{Attributes, ClientId, Millis, NodeId};
 use roster_wire::peer::{Digest, Message};
 
 use super::{
-    distro_test::{OTHER, OWN, Side, THIRD, life, of, shown, told},
+    distro_test::{OTHER, OWN, Side, THIRD, incarnation, of, shown, state_of},
     *,
 };
 use crate::membership::Transition;
@@ -24,7 +24,7 @@ fn leases_are_as_long_as_each_sdk_needs() {
     ];
     for (id, agent, _) in agents {
         let attributes = Attributes { agent: agent.into(), app: "".into(), ..Attributes::default() };
-        side.learn(&PublicationState { attributes, ..told(id, 5, OTHER, 1) });
+        side.learn(&PublicationState { attributes, ..state_of(id, 5, OTHER, 1) });
     }
     side.note(Transition::Confirmed(OTHER));
     assert_eq!(side.counts().orphans, 6);
@@ -42,9 +42,9 @@ fn leases_are_as_long_as_each_sdk_needs() {
 }
 
 #[test]
-fn a_lease_ends_once_and_not_at_all_for_who_returns() {
+fn a_lease_starts_once_and_is_cancelled_when_the_owner_returns() {
     let mut side = Side::linked();
-    side.learn(&told("a", 5, OTHER, 1));
+    side.learn(&state_of("a", 5, OTHER, 1));
     let began = side.now;
     side.note(Transition::Leaving(OTHER));
     side.expire_until(began + 20_000);
@@ -56,7 +56,7 @@ fn a_lease_ends_once_and_not_at_all_for_who_returns() {
         "it runs from when it began to leave"
     );
 
-    side.learn(&told("a", 6, OTHER, 1));
+    side.learn(&state_of("a", 6, OTHER, 1));
     side.note(Transition::Confirmed(OTHER));
     side.expire_until(side.now + 30_000);
     side.note(Transition::Returned(OTHER));
@@ -71,9 +71,9 @@ fn a_lease_ends_once_and_not_at_all_for_who_returns() {
 }
 
 #[test]
-fn a_lease_is_passed_on_with_what_is_left_of_it() {
+fn a_sent_state_carries_its_remaining_lease() {
     let mut side = Side::linked();
-    side.learn(&PublicationState { lease: Some(4_000), ..told("a", 5, life(9), 1) });
+    side.learn(&PublicationState { lease: Some(4_000), ..state_of("a", 5, incarnation(9), 1) });
     side.now = side.now + 1_000;
     let distro = &side.distro;
     side.members.all.iter_mut().for_each(|member| distro.send_state(side.now, member, &of("a")));
@@ -89,9 +89,9 @@ fn a_lease_is_passed_on_with_what_is_left_of_it() {
 }
 
 #[test]
-fn a_node_that_slept_gives_orphans_that_time_back() {
+fn a_pause_of_the_node_postpones_leases() {
     let mut side = Side::linked();
-    side.learn(&PublicationState { lease: Some(4_000), ..told("a", 5, life(9), 1) });
+    side.learn(&PublicationState { lease: Some(4_000), ..state_of("a", 5, incarnation(9), 1) });
     side.poll();
     side.now = side.now + 60_000;
     side.members.resume_after_pause(side.now, 59_500);
@@ -102,29 +102,29 @@ fn a_node_that_slept_gives_orphans_that_time_back() {
     );
 }
 
-/// A client known by its address that this node, or the member with the index, is responsible for while all are up.
+/// The id of an HTTP client for which `node` is responsible while all members are up.
 fn address_of(side: &Side, node: NodeId) -> String {
     let ids = (1..1_000).map(|port| ClientId::address("10.0.0.1", port));
     ids.into_iter().find(|id| side.members.cluster().responsible(id) == node).expect("one of a thousand").to_string()
 }
 
 #[test]
-fn the_responsible_node_takes_over_from_the_dead_and_from_the_living_when_it_knows_all() {
+fn a_takeover_needs_a_dead_owner_or_a_matching_digest() {
     let mut side = Side::linked();
     let id = address_of(&side, OWN.node);
-    side.learn(&told(&id, 5, OTHER, 1));
+    side.learn(&state_of(&id, 5, OTHER, 1));
     assert_eq!(side.expire_until(side.now + 10_000), [], "its owner lives, and may know better");
     let digest = Digest { number: 1, buckets: side.held(OTHER) };
     side.distro.compare(side.now, side.members.get_mut(OTHER.node).expect("a member"), OTHER, &digest);
     let due = side.expire_until(side.now + limits::REPAIR_MILLIS);
     assert!(matches!(due[..], [(_, LeaseAction::TakenOver(_))]), "{due:?}");
     assert_eq!(side.counts().claimed, 1);
-    let judgement = side.distro.compare_state(&told(&id, 5, OTHER, 1), true, &side.registry);
+    let judgement = side.distro.compare_state(&state_of(&id, 5, OTHER, 1), true, &side.registry);
     assert_eq!(judgement, StateComparison::Older, "it goes on above what its owner said");
     assert_eq!(side.expire_until(side.now + 60_000), [], "once");
 
     let mut side = Side::linked();
-    side.learn(&told(&id, 5, OTHER, 1));
+    side.learn(&state_of(&id, 5, OTHER, 1));
     side.note(Transition::Confirmed(OTHER));
     let due = side.expire_until(side.now + limits::REPAIR_MILLIS);
     assert!(matches!(due[..], [(_, LeaseAction::TakenOver(_))]), "{due:?}");
@@ -132,10 +132,10 @@ fn the_responsible_node_takes_over_from_the_dead_and_from_the_living_when_it_kno
 }
 
 #[test]
-fn a_client_of_the_dead_is_handed_to_whoever_is_responsible_after_a_while() {
+fn an_http_client_of_a_dead_owner_is_sent_to_the_responsible_node_after_a_delay() {
     let mut side = Side::linked();
     let id = address_of(&side, THIRD.node);
-    side.learn(&told(&id, 5, OTHER, 1));
+    side.learn(&state_of(&id, 5, OTHER, 1));
     side.note(Transition::Confirmed(OTHER));
     let after = |side: &mut Side, millis| {
         side.now = side.now + millis;

@@ -105,7 +105,7 @@ impl Progress {
     }
 
     /// Handles a newly opened stream: unacknowledged states are sent again, and a new incarnation gets an initial sync.
-    pub(crate) fn linked(&mut self, now: Tick, incarnation: Incarnation) {
+    pub(crate) fn stream_opened(&mut self, now: Tick, incarnation: Incarnation) {
         if self.incarnation != Some(incarnation) {
             *self = Self { incarnation: Some(incarnation), ..Self::new(self.window, self.highest_number()) };
             self.scan(None, HybridTime::default());
@@ -120,7 +120,7 @@ impl Progress {
 
     /// Handles a stream that ended or could not be opened. Unacknowledged states are scheduled again. `refused` means
     /// that nobody listens at the address.
-    pub(crate) fn unlinked(&mut self, now: Tick, refused: bool) {
+    pub(crate) fn stream_closed(&mut self, now: Tick, refused: bool) {
         self.link = if refused { StreamState::Refused } else { StreamState::Failed };
         self.reschedule_in_flight(now);
     }

@@ -16,6 +16,8 @@ impl Distro {
     /// one of bucket contents, and one digest.
     ///
     /// Digests are skipped unless `may_send_digest` is true. `time` must return a time later than all versions so far.
+    ///
+    /// Also schedules the states of messages again whose acknowledgement is overdue.
     pub(crate) fn poll(
         &mut self,
         now: Tick,
@@ -81,7 +83,7 @@ impl Distro {
         // A removal needs room for its successor.
         while states.len() + 1 < limits::SYNC_STATES && instances < limits::SYNC_INSTANCES {
             let Some(number) = progress.next(now) else { break };
-            // A mark that came back after a timeout may be of a record that was forgotten meanwhile.
+            // A task that was scheduled again after a timeout may name a record that was forgotten meanwhile.
             if self.records.try_get(number).is_none() {
                 continue;
             }

@@ -1,10 +1,10 @@
-//! The comparison of what an owner has with the copies of it.
+//! Anti-entropy: the comparison of an owner's publications with their replicas.
 
 use roster_model::HybridTime;
 use roster_wire::peer::{BucketContents, Digest, Message};
 
 use super::{
-    distro_test::{OTHER, Side, THIRD, instances, of, shown, told},
+    distro_test::{OTHER, Side, THIRD, instances, of, shown, state_of},
     *,
 };
 
@@ -17,7 +17,7 @@ fn digest_to(side: &mut Side, index: usize) -> Digest {
 }
 
 #[test]
-fn a_digest_stands_behind_what_is_due_and_waits_for_no_ack() {
+fn a_digest_follows_pending_states_without_waiting_for_their_ack() {
     let mut side = Side::linked();
     side.publish("a", instances([1]));
     side.poll();
@@ -37,7 +37,7 @@ fn a_digest_stands_behind_what_is_due_and_waits_for_no_ack() {
 }
 
 #[test]
-fn both_sides_of_a_comparison_find_the_same() {
+fn owner_and_replica_count_the_same_publications_in_each_bucket() {
     let (mut owner, mut holder) = (Side::linked(), Side::linked());
     for round in 0..20u16 {
         owner.publish(&format!("c{}", round % 7), instances([round]));
@@ -45,7 +45,7 @@ fn both_sides_of_a_comparison_find_the_same() {
             owner.disconnect(&format!("c{}", round % 7));
         }
         owner.now = owner.now + limits::VERIFY_MILLIS;
-        // The other side of the table: there this node is OTHER.
+        // Deliver the messages to the holder, which knows the owner as `OTHER`.
         for (_, message) in owner.poll().into_iter().filter(|(index, _)| *index == 0) {
             match message {
                 Message::Sync { number, states } => {
@@ -57,8 +57,8 @@ fn both_sides_of_a_comparison_find_the_same() {
                 }
                 Message::Digest(digest) => {
                     let held: Vec<u32> = holder.held(OTHER).iter().map(|bucket| bucket.count).collect();
-                    let told: Vec<u32> = digest.buckets.iter().map(|bucket| bucket.count).collect();
-                    assert_eq!(held, told, "round {round}");
+                    let reported: Vec<u32> = digest.buckets.iter().map(|bucket| bucket.count).collect();
+                    assert_eq!(held, reported, "round {round}");
                 }
                 _ => {}
             }
@@ -67,7 +67,7 @@ fn both_sides_of_a_comparison_find_the_same() {
 }
 
 #[test]
-fn a_comparison_counts_for_its_digest_only() {
+fn the_answer_to_an_older_digest_is_ignored() {
     let mut side = Side::linked();
     side.publish("a", instances([1]));
     side.now = side.now + limits::VERIFY_MILLIS;
@@ -98,11 +98,11 @@ fn contents(states: Vec<(PublicationId, Version, u64)>) -> impl Fn(&str) -> Buck
 }
 
 #[test]
-fn what_an_owner_does_not_have_is_asked_for() {
+fn a_replica_that_its_owner_lacks_is_requested_and_not_removed() {
     let address = "10.0.0.1:1#true";
     let mut side = Side::linked();
-    side.learn(&told("a", 5, OTHER, 1));
-    side.learn(&told(address, 5, OTHER, 2));
+    side.learn(&state_of("a", 5, OTHER, 1));
+    side.learn(&state_of(address, 5, OTHER, 2));
     let mut nothing = [contents(vec![])("a"), contents(vec![])(address)];
     nothing.sort_by_key(|contents| contents.bucket);
 
@@ -115,18 +115,17 @@ fn what_an_owner_does_not_have_is_asked_for() {
 
     let mut wanted = side.differences(OTHER, HybridTime(5), &nothing);
     wanted.sort();
-    let version = Some(told(address, 5, OTHER, 2).version);
+    let version = Some(state_of(address, 5, OTHER, 2).version);
     assert_eq!(wanted, [(of(address), version), (of("a"), version)], "the sender knows what became of them");
     assert_eq!(side.expire(), [], "they stay until it has said that");
 }
 
-/// What stood in all buckets up to the next that is not empty was taken for what is in one: a repair removed clients that
-/// nothing was wrong with.
+/// Regression: the scan of an empty bucket ran on into the next bucket, so a repair removed correct publications.
 #[test]
 fn a_bucket_has_its_own_clients_only() {
     let mut side = Side::linked();
     for client in 0..20 {
-        side.learn(&told(&format!("c{client}"), 5, OTHER, 1));
+        side.learn(&state_of(&format!("c{client}"), 5, OTHER, 1));
     }
     let mut found = 0;
     for bucket in 0..=255 {
@@ -139,13 +138,13 @@ fn a_bucket_has_its_own_clients_only() {
 }
 
 #[test]
-fn what_differs_is_asked_for_or_told() {
+fn a_differing_state_is_requested_unless_the_local_one_is_newer() {
     let mut side = Side::linked();
     let version = |time| Version { time: SteadyTime(time), heard: HybridTime(time), node: OTHER.node };
-    side.learn(&told("a", 5, OTHER, 1));
-    let hash = digest::fingerprint(&told("a", 5, OTHER, 1));
-    let mut wanted = |told: (u64, u64)| {
-        let contents = contents(vec![(of("a"), version(told.0), told.1)])("a");
+    side.learn(&state_of("a", 5, OTHER, 1));
+    let hash = digest::fingerprint(&state_of("a", 5, OTHER, 1));
+    let mut wanted = |reported: (u64, u64)| {
+        let contents = contents(vec![(of("a"), version(reported.0), reported.1)])("a");
         side.differences(OTHER, HybridTime(9), &[contents])
     };
     assert_eq!(wanted((5, hash)), []);
@@ -159,10 +158,10 @@ fn what_differs_is_asked_for_or_told() {
 }
 
 #[test]
-fn who_is_asked_for_what_is_long_gone_says_so_barely_later() {
+fn a_request_for_a_forgotten_publication_gets_a_slightly_newer_tombstone() {
     let mut side = Side::linked();
     let theirs = Version { time: SteadyTime(7), heard: HybridTime(7), node: OTHER.node };
     side.distro.send_requested(side.now, &mut side.members, OTHER.node, vec![(of("a"), Some(theirs)), (of("b"), None)]);
     assert_eq!(side.sent(0), [(1, vec![shown("a", &[])])]);
-    assert_eq!(side.learn(&told("a", 8, THIRD, 1)), StateComparison::Newer, "whoever heard it later wins");
+    assert_eq!(side.learn(&state_of("a", 8, THIRD, 1)), StateComparison::Newer, "whoever heard it later wins");
 }

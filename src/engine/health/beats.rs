@@ -203,8 +203,12 @@ impl Beats {
         for (key, due) in self.beating.all() {
             let last = self.beating.get(key).map_or(self.restarted, |beating| beating.last.max(self.restarted));
             let counts = deadline(&published(registry, key).instances()[0], last);
-            // What was overdue at the last look is held back by self-preservation or a lease.
-            assert!(due <= counts || counts <= self.last_poll, "looked at by {counts:?}, not {due:?}");
+            // A timeout that had ended by the last poll may be due later, because self-preservation or a lease delays
+            // it.
+            assert!(
+                due <= counts || counts <= self.last_poll,
+                "the timer is due at {due:?}, after the timeout at {counts:?}"
+            );
         }
         self.beating.assert_invariants();
     }

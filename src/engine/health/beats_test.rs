@@ -1,11 +1,11 @@
-//! When silence counts, what a beat costs, and how much is done at once. The life of an instance is in `engine/node/beat_test.rs`.
+//! The timers of heartbeats: when they expire, and how many one poll handles. `node/beat_test.rs` tests a whole node.
 
 use roster_model::{ClientId, HybridTime, Publication, Published, ServiceKey};
 
 use super::*;
 use crate::registry::{Change, RegistryLimits};
 
-/// Heart beats over a registry, with a checked step each.
+/// Heartbeat timers and their registry. The invariants are checked after each step.
 struct Scene {
     registry: Registry,
     beats: Beats,
@@ -18,7 +18,7 @@ impl Scene {
         Self { registry: Registry::new(limits), beats: Beats::default() }
     }
 
-    /// Not checked yet: after a poll the books are right once all its outcomes are carried out.
+    /// Changes the registry. Checks no invariants, because they hold only after all outcomes of a poll are applied.
     fn change<T>(&mut self, change: impl FnOnce(&mut Registry) -> T) -> T {
         self.registry.advance(Tick(0), HybridTime::default());
         let result = change(&mut self.registry);
@@ -30,7 +30,7 @@ impl Scene {
         result
     }
 
-    /// Publishes an instance with these times at tick 0 and expects beats of it.
+    /// Registers an instance at tick 0, with the timeouts `times` in its metadata, and starts its heartbeat timer.
     fn watch(&mut self, port: u16, times: &[(&str, &str)]) -> BeatKey {
         let (client, service) = (ClientId::address("10.0.0.1", port), ServiceKey::new("", "", "s").expect("legal"));
         let metadata = times.iter().map(|(key, value)| ((*key).into(), (*value).into())).collect();
@@ -43,7 +43,7 @@ impl Scene {
         (service, client)
     }
 
-    /// Polls and does what the outcomes say.
+    /// Polls the timers, and applies the outcomes to the registry.
     fn poll(&mut self, now: u64) -> Vec<Silence> {
         let silent = self.beats.poll(Tick(now), &self.registry, |_| true);
         for (service, client, _, outcome) in &silent {
@@ -59,7 +59,7 @@ impl Scene {
 }
 
 #[test]
-fn silence_counts_on_time_and_not_before() {
+fn heartbeat_timeouts_end_exactly_on_time() {
     let mut scene = Scene::new();
     scene.watch(80, &[]);
     assert_eq!(scene.beats.next_due(), Some(Tick(15_000)));
@@ -73,7 +73,7 @@ fn silence_counts_on_time_and_not_before() {
 }
 
 #[test]
-fn after_a_pause_of_the_node_itself_silence_begins_anew() {
+fn heartbeat_timeouts_restart_after_a_pause_of_the_node() {
     let mut scene = Scene::new();
     scene.watch(80, &[]);
     // Due at 15 s; the node runs again after two minutes.
@@ -85,7 +85,7 @@ fn after_a_pause_of_the_node_itself_silence_begins_anew() {
 }
 
 #[test]
-fn a_beat_leaves_the_due_time_and_is_found_when_it_comes() {
+fn a_heartbeat_moves_the_timer_only_when_the_timer_fires() {
     let mut scene = Scene::new();
     let (service, client) = scene.watch(80, &[]);
     for beat in [5_000, 10_000] {
@@ -98,7 +98,7 @@ fn a_beat_leaves_the_due_time_and_is_found_when_it_comes() {
 }
 
 #[test]
-fn a_poll_that_is_late_for_both_removes_at_once() {
+fn a_poll_after_both_timeouts_removes_the_instance_at_once() {
     let mut scene = Scene::new();
     scene.watch(80, &[("preserved.ip.delete.timeout", "15500")]);
     assert_eq!(scene.poll(15_900), [Silence::Removed]);
@@ -113,7 +113,7 @@ fn an_instance_may_be_removed_before_it_would_be_unhealthy() {
 }
 
 #[test]
-fn times_that_were_meant_in_seconds_do_no_harm() {
+fn timeouts_given_in_seconds_by_mistake_are_raised_to_the_minimum() {
     let in_seconds = [
         ("preserved.heart.beat.interval", "3"),
         ("preserved.heart.beat.timeout", "6"),
@@ -138,7 +138,7 @@ fn an_instance_may_be_unhealthy_but_not_gone_before_five_seconds() {
 }
 
 #[test]
-fn times_beyond_the_end_of_time_never_come() {
+fn timeouts_that_overflow_never_end() {
     let mut scene = Scene::new();
     let never = "99999999999999999999999";
     scene.watch(80, &[("preserved.heart.beat.timeout", never), ("preserved.ip.delete.timeout", never)]);
@@ -146,7 +146,7 @@ fn times_beyond_the_end_of_time_never_come() {
 }
 
 #[test]
-fn one_poll_looks_at_a_bounded_number() {
+fn one_poll_handles_a_bounded_number_of_timeouts() {
     let mut scene = Scene::new();
     let all = limits::SILENT_PER_POLL as u16 + 10;
     for port in 0..all {
@@ -159,7 +159,7 @@ fn one_poll_looks_at_a_bounded_number() {
 }
 
 #[test]
-fn what_is_withdrawn_is_forgotten() {
+fn a_removed_instance_loses_its_timer() {
     let mut scene = Scene::new();
     let (service, client) = scene.watch(80, &[]);
     scene.change(|registry| registry.disconnect(&ClientId::address("10.0.0.1", 80)));

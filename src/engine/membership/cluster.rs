@@ -15,7 +15,7 @@ pub struct Cluster {
     pub address: CompactString,
     /// Whether this node loads, serves or leaves.
     pub phase: Phase,
-    /// The other members, in the order in which this node was told of them.
+    /// The other members, in the order in which this node learned of them.
     pub peers: Vec<Peer>,
 }
 

@@ -90,7 +90,7 @@ pub struct Member {
     /// Whether the member reports that it does not receive this node's messages.
     suspects_this_node: bool,
     /// When a digest of the member last matched the replicas here. None if none has since the member was down.
-    pub has_all: Option<Tick>,
+    pub replicas_verified: Option<Tick>,
     /// Since when replicas of the member's publications may be outdated: its last message before a silence or a pause.
     /// Set while the member is [`Contact::Resyncing`], and kept if it falls silent again.
     stale_since: Option<Tick>,
@@ -117,7 +117,7 @@ impl Member {
     /// Records that a digest of the member matched the replicas here. That ends [`Contact::Resyncing`], unless the
     /// digest may have waited in the socket during a pause.
     pub(crate) fn verify(&mut self, now: Tick) {
-        self.has_all = Some(now);
+        self.replicas_verified = Some(now);
         if self.backlog_until.is_none() {
             self.stale_since = None;
         }
@@ -174,7 +174,7 @@ pub(crate) struct Members {
     pub phase: Phase,
     /// The clock that this node shares with them.
     pub clock: SteadyClock,
-    /// The members, in the order in which this node was told of them.
+    /// The members, in the order in which this node learned of them.
     pub all: Vec<Member>,
     /// The changes of liveness that Distro has not applied yet.
     pub(crate) transitions: Vec<Transition>,
@@ -400,7 +400,7 @@ impl Members {
                 continue;
             }
             member.peer.state = MemberState::Down;
-            member.has_all = None;
+            member.replicas_verified = None;
             let transition = if is_silent_for_majority { Transition::Confirmed } else { Transition::GivenUp };
             self.transitions.extend(member.peer.incarnation.map(transition));
         }

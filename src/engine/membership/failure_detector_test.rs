@@ -1,4 +1,4 @@
-//! What becomes of members that are heard, missed and met again.
+//! The states of members whose heartbeats arrive, stop and resume.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use super::*;
 const SETTINGS: MemberSettings = MemberSettings::DEFAULT;
 const MINUTE: Millis = 60_000;
 
-fn life(node: u128, since: Millis) -> Incarnation {
+fn incarnation(node: u128, since: Millis) -> Incarnation {
     Incarnation { node: NodeId(node), since }
 }
 
@@ -20,27 +20,28 @@ fn address(index: usize) -> CompactString {
     compact_str::format_compact!("n{index}:8848")
 }
 
-/// Node 100 with peers at `n0`, `n1` and so on, which are nodes 0, 1 and so on, and what became of them.
+/// The failure detector of node 100. Its peers are the nodes 0, 1 and so on, at the addresses `n0`, `n1` and so on.
 struct Watch {
     members: Members,
     now: Tick,
-    /// The time of day.
+    /// The wall clock.
     wall: Millis,
 }
 
 impl Watch {
-    /// Nobody was heard of yet.
+    /// A detector that has received no message yet.
     fn new(peers: usize) -> Self {
         let addresses: Vec<CompactString> = (0..peers).map(address).collect();
-        let members = Members::new(SETTINGS, life(100, 1), "own:8848".into(), &addresses, false);
+        let members = Members::new(SETTINGS, incarnation(100, 1), "own:8848".into(), &addresses, false);
         Self { members, now: Tick(10_000), wall: 0 }
     }
 
-    /// All are heard and hear.
+    /// A detector whose peers are all up.
     fn up(peers: usize) -> Self {
         let mut watch = Self::new(peers);
         (0..peers).for_each(|index| watch.beat(index, &[]));
-        let returned: Vec<Transition> = (0..peers).map(|index| Transition::Returned(life(index as u128, 1))).collect();
+        let returned: Vec<Transition> =
+            (0..peers).map(|index| Transition::Returned(incarnation(index as u128, 1))).collect();
         assert_eq!(watch.taken(), returned);
         watch
     }
@@ -50,12 +51,12 @@ impl Watch {
     }
 
     fn identify(&mut self, address: &str, from: Incarnation) -> Option<usize> {
-        let told = self.members.identify(address, from)?.peer.listed_address.clone();
+        let listed = self.members.identify(address, from)?.peer.listed_address.clone();
         self.members.publish();
-        self.members.all.iter().position(|member| member.peer.listed_address == told)
+        self.members.all.iter().position(|member| member.peer.listed_address == listed)
     }
 
-    /// A heartbeat of the first life of a member.
+    /// Receives a heartbeat from the first incarnation of a member, which reports the nodes `missed` as silent.
     fn beat(&mut self, index: usize, missed: &[u128]) {
         self.beat_with(index, missed, MemberState::Up, Phase::Serving);
     }
@@ -74,7 +75,7 @@ impl Watch {
             status_digest: 0,
             stale_for: 0,
         };
-        self.identify(&address(index), life(index as u128, 1));
+        self.identify(&address(index), incarnation(index as u128, 1));
         self.hear(index, Some(&heartbeat));
         self.poll();
     }
@@ -90,7 +91,7 @@ impl Watch {
         self.members.publish();
     }
 
-    /// Time passes; those at `alive` send a heartbeat each half second and miss these.
+    /// Advances time. The members `alive` send a heartbeat every 500 ms, and report the nodes `missed` as silent.
     fn pass(&mut self, millis: Millis, alive: &[usize], missed: &[u128]) {
         let end = self.now + millis;
         while self.now < end {
@@ -106,7 +107,7 @@ impl Watch {
         self.members.cluster().peers[index].state
     }
 
-    /// What the first member is told.
+    /// The heartbeat that this node would send to the first member.
     fn heartbeat(&self) -> Heartbeat {
         self.members.heartbeat(self.members.all.first().expect("a member"), Now { tick: Tick(0), wall: 0 }, 0, 0)
     }
@@ -117,14 +118,14 @@ impl Watch {
 }
 
 #[test]
-fn nobody_is_up_before_it_is_heard() {
+fn a_member_is_down_until_its_first_message() {
     let mut watch = Watch::new(2);
     watch.pass(10 * MINUTE, &[], &[]);
     assert_eq!((watch.state(0), watch.taken()), (MemberState::Down, vec![]));
-    watch.identify("n0:8848", life(0, 1));
+    watch.identify("n0:8848", incarnation(0, 1));
     assert_eq!((watch.state(0), watch.taken()), (MemberState::Down, vec![]), "who was met was not heard yet");
     watch.beat(0, &[]);
-    assert_eq!((watch.state(0), watch.taken()), (MemberState::Up, vec![Transition::Returned(life(0, 1))]));
+    assert_eq!((watch.state(0), watch.taken()), (MemberState::Up, vec![Transition::Returned(incarnation(0, 1))]));
 }
 
 #[test]
@@ -134,7 +135,7 @@ fn a_node_alone_serves_at_once() {
 }
 
 #[test]
-fn silence_makes_suspect_and_a_word_ends_that() {
+fn a_silent_member_is_suspect_until_its_next_message() {
     let mut watch = Watch::up(2);
     watch.pass(SETTINGS.suspect - 10, &[1], &[]);
     assert_eq!((watch.state(0), watch.missed()), (MemberState::Up, vec![]));
@@ -147,7 +148,7 @@ fn silence_makes_suspect_and_a_word_ends_that() {
 }
 
 #[test]
-fn who_does_not_hear_this_node_is_suspect_and_never_down_by_that() {
+fn a_member_that_does_not_hear_this_node_is_suspect_but_not_down() {
     for receiver_state in [MemberState::Suspect, MemberState::Down] {
         let mut watch = Watch::up(2);
         for _ in 0..1_000 {
@@ -164,26 +165,26 @@ fn who_does_not_hear_this_node_is_suspect_and_never_down_by_that() {
 }
 
 #[test]
-fn a_death_is_confirmed_by_most_within_five_seconds() {
+fn a_majority_confirms_a_death_within_five_seconds() {
     let mut watch = Watch::up(2);
     let died = watch.now;
     watch.pass(SETTINGS.suspect, &[1], &[]);
     assert_eq!(watch.state(0), MemberState::Suspect, "this node alone misses it");
     watch.pass(SETTINGS.heartbeat, &[1], &[0]);
-    assert_eq!((watch.state(0), watch.taken()), (MemberState::Down, vec![Transition::Confirmed(life(0, 1))]));
+    assert_eq!((watch.state(0), watch.taken()), (MemberState::Down, vec![Transition::Confirmed(incarnation(0, 1))]));
     assert!(watch.now.since(died) <= 5_000);
     assert_eq!(watch.heartbeat().receiver_state, MemberState::Down);
     watch.pass(10 * MINUTE, &[1], &[0]);
     assert_eq!(watch.taken(), [], "once");
     watch.beat(0, &[]);
-    assert_eq!(watch.taken(), [Transition::Returned(life(0, 1))]);
+    assert_eq!(watch.taken(), [Transition::Returned(incarnation(0, 1))]);
 }
 
 #[test]
-fn others_alone_confirm_nothing() {
+fn a_member_that_this_node_hears_is_not_down_whatever_others_report() {
     let mut watch = Watch::up(4);
     watch.pass(2 * ALONE_MILLIS, &[1, 2, 3], &[0]);
-    assert_eq!(watch.taken(), [Transition::Confirmed(life(0, 1))], "with this node");
+    assert_eq!(watch.taken(), [Transition::Confirmed(incarnation(0, 1))], "with this node");
     let mut watch = Watch::up(4);
     for _ in 0..1_000 {
         watch.pass(SETTINGS.heartbeat, &[1, 2, 3], &[0]);
@@ -193,33 +194,33 @@ fn others_alone_confirm_nothing() {
 }
 
 #[test]
-fn who_is_not_heard_has_no_vote() {
+fn reports_of_silent_members_do_not_count() {
     let mut watch = Watch::up(4);
     watch.beat(1, &[0]);
     watch.beat(2, &[0]);
     watch.pass(ALONE_MILLIS - 10, &[3], &[]);
     assert_eq!(watch.taken(), [], "those who said that they miss it went silent with it");
     watch.pass(10, &[3], &[]);
-    assert_eq!(watch.taken(), [0, 1, 2].map(|node| Transition::GivenUp(life(node, 1))));
+    assert_eq!(watch.taken(), [0, 1, 2].map(|node| Transition::GivenUp(incarnation(node, 1))));
 }
 
 #[test]
-fn half_of_four_confirms_nothing_and_three_do() {
+fn confirming_a_death_needs_three_of_four_nodes() {
     let mut watch = Watch::up(3);
     watch.pass(10_000, &[1], &[0, 2]);
     assert_eq!(watch.taken(), [], "two of four");
     watch.pass(1_000, &[1, 2], &[0]);
-    assert_eq!(watch.taken(), [Transition::Confirmed(life(0, 1))], "three of four");
+    assert_eq!(watch.taken(), [Transition::Confirmed(incarnation(0, 1))], "three of four");
 }
 
 #[test]
-fn a_node_alone_gives_up_after_three_minutes() {
+fn without_a_majority_a_silent_member_is_down_after_three_minutes() {
     for peers in [1, 2] {
         let mut watch = Watch::up(peers);
         watch.pass(ALONE_MILLIS - 10, &[], &[]);
         assert_eq!((watch.state(0), watch.taken()), (MemberState::Suspect, vec![]));
         watch.pass(10, &[], &[]);
-        let all: Vec<Transition> = (0..peers).map(|index| Transition::GivenUp(life(index as u128, 1))).collect();
+        let all: Vec<Transition> = (0..peers).map(|index| Transition::GivenUp(incarnation(index as u128, 1))).collect();
         assert_eq!((watch.state(0), watch.taken()), (MemberState::Down, all));
     }
 }
@@ -227,52 +228,56 @@ fn a_node_alone_gives_up_after_three_minutes() {
 #[test]
 fn a_new_incarnation_takes_the_place_of_the_old_one() {
     let mut watch = Watch::up(2);
-    assert_eq!(watch.identify("n0:8848", life(0, 2)), Some(0));
-    assert_eq!(watch.taken(), [Transition::Replaced(life(0, 1))]);
+    assert_eq!(watch.identify("n0:8848", incarnation(0, 2)), Some(0));
+    assert_eq!(watch.taken(), [Transition::Replaced(incarnation(0, 1))]);
     assert_eq!(watch.state(0), MemberState::Down);
     assert_eq!(watch.members.cluster().peers[0].phase, Phase::Loading, "it says itself when it serves");
     watch.hear(0, None);
-    assert_eq!(watch.taken(), [Transition::Returned(life(0, 2))]);
+    assert_eq!(watch.taken(), [Transition::Returned(incarnation(0, 2))]);
 
-    assert_eq!(watch.identify("n0:8848", life(0, 1)), None, "an older life is nobody");
-    assert_eq!(watch.members.cluster().peers[0].incarnation, Some(life(0, 2)));
+    assert_eq!(watch.identify("n0:8848", incarnation(0, 1)), None, "an older incarnation is nobody");
+    assert_eq!(watch.members.cluster().peers[0].incarnation, Some(incarnation(0, 2)));
 }
 
 #[test]
-fn an_address_may_change_and_may_come_to_be_anothers() {
+fn a_member_may_change_its_address_and_a_new_node_may_reuse_one() {
     let mut watch = Watch::up(2);
-    assert_eq!(watch.identify("moved:8848", life(0, 1)), Some(0), "known by its id");
+    assert_eq!(watch.identify("moved:8848", incarnation(0, 1)), Some(0), "known by its id");
     let peer = &watch.members.cluster().peers[0];
     assert_eq!((peer.address.as_str(), peer.state), ("moved:8848", MemberState::Up));
     assert_eq!(watch.taken(), []);
-    assert_eq!(watch.identify("n1:8848", life(0, 1)), Some(0), "two may say the same for a while");
+    assert_eq!(watch.identify("n1:8848", incarnation(0, 1)), Some(0), "two may say the same for a while");
     assert_eq!(watch.members.cluster().peers[0].address, "moved:8848", "and one is at each address");
 
-    assert_eq!(watch.identify("n1:8848", life(7, 1)), Some(1), "another node where one was");
-    assert_eq!(watch.taken(), [Transition::Replaced(life(1, 1))]);
+    assert_eq!(watch.identify("n1:8848", incarnation(7, 1)), Some(1), "another node where one was");
+    assert_eq!(watch.taken(), [Transition::Replaced(incarnation(1, 1))]);
     assert_eq!(watch.members.cluster().peers[1].id(), Some(NodeId(7)));
 
-    assert_eq!(watch.identify("elsewhere:8848", life(8, 1)), None, "neither address nor id is known");
-    assert_eq!(watch.identify("n1:8848", life(100, 9)), None, "this node is no other");
+    assert_eq!(watch.identify("elsewhere:8848", incarnation(8, 1)), None, "neither address nor id is known");
+    assert_eq!(watch.identify("n1:8848", incarnation(100, 9)), None, "this node is no other");
 }
 
 #[test]
-fn leaving_is_told_once_in_a_life() {
+fn leaving_is_reported_once_per_incarnation() {
     let mut watch = Watch::up(2);
     for _ in 0..3 {
         watch.beat_with(0, &[], MemberState::Up, Phase::Leaving);
     }
-    assert_eq!(watch.taken(), [Transition::Leaving(life(0, 1))]);
+    assert_eq!(watch.taken(), [Transition::Leaving(incarnation(0, 1))]);
     let cluster = watch.members.cluster();
     assert_eq!(cluster.peers[0].state, MemberState::Up, "it is still there");
-    assert!(!cluster.is_alive(life(0, 1)) && cluster.is_alive(life(1, 1)) && cluster.is_alive(life(100, 1)));
+    assert!(
+        !cluster.is_alive(incarnation(0, 1))
+            && cluster.is_alive(incarnation(1, 1))
+            && cluster.is_alive(incarnation(100, 1))
+    );
 }
 
 #[test]
-fn a_node_that_slept_holds_it_against_nobody() {
+fn a_pause_of_this_node_does_not_count_as_silence_of_members() {
     let mut watch = Watch::up(2);
     watch.pass(2_500, &[1], &[0]);
-    assert_eq!(watch.taken(), [Transition::Confirmed(life(0, 1))]);
+    assert_eq!(watch.taken(), [Transition::Confirmed(incarnation(0, 1))]);
     watch.beat(0, &[]);
     watch.taken();
     watch.now = watch.now + 10 * ALONE_MILLIS;
@@ -286,7 +291,7 @@ fn a_node_that_slept_holds_it_against_nobody() {
 }
 
 #[test]
-fn a_clock_ahead_is_a_mark_that_goes_with_the_life() {
+fn a_new_incarnation_clears_the_clock_skew_flag() {
     let mut watch = Watch::up(1);
     let before = watch.members.cluster().clone();
     watch.beat(0, &[]);
@@ -294,7 +299,7 @@ fn a_clock_ahead_is_a_mark_that_goes_with_the_life() {
     watch.wall = SETTINGS.skew + 1;
     watch.beat(0, &[]);
     assert!(watch.members.cluster().peers[0].skewed);
-    watch.identify("n0:8848", life(0, 2));
+    watch.identify("n0:8848", incarnation(0, 2));
     assert!(!watch.members.cluster().peers[0].skewed);
 }
 
@@ -326,13 +331,13 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     prop::collection::vec(step, 1..60)
 }
 
-/// Members with the times at which something became of one.
-struct Lived {
+/// A failure detector, and the times of its transitions.
+struct TimedWatch {
     watch: Watch,
     log: Vec<(Tick, Transition)>,
 }
 
-impl Lived {
+impl TimedWatch {
     fn new() -> Self {
         Self { watch: Watch::new(3), log: Vec::new() }
     }
@@ -348,7 +353,7 @@ impl Lived {
         self.note();
     }
 
-    /// Time passes, and poll is called when it says itself that it has something to do, or at each of `each` too.
+    /// Advances time, and polls at each deadline of the detector. With `each` it also polls between the deadlines.
     fn pass(&mut self, millis: Millis, each: Option<Millis>) {
         let end = self.watch.now + millis;
         loop {
@@ -386,7 +391,7 @@ impl Lived {
                     status_digest: 0,
                     stale_for: 0,
                 };
-                self.watch.identify(&address(*index), known.unwrap_or(life(*index as u128, 1)));
+                self.watch.identify(&address(*index), known.unwrap_or(incarnation(*index as u128, 1)));
                 self.watch.hear(*index, Some(&heartbeat));
                 self.watch.poll();
             }
@@ -397,7 +402,7 @@ impl Lived {
                 }
             }
             Step::Meet { index, since } => {
-                self.watch.identify(&address(*index), life(*index as u128, *since));
+                self.watch.identify(&address(*index), incarnation(*index as u128, *since));
             }
             Step::Overslept => self.watch.members.resume_after_pause(self.watch.now, 0),
         }
@@ -406,39 +411,39 @@ impl Lived {
 }
 
 proptest! {
-    /// Nothing is missed by whoever polls only when something is due, and lives go their way.
+    /// Polling only at deadlines misses no transition, and the transitions of each incarnation have a legal order.
     #[test]
-    fn polling_when_due_is_polling_always(steps in steps()) {
-        let (mut due, mut always) = (Lived::new(), Lived::new());
+    fn polling_only_at_deadlines_misses_no_transition(steps in steps()) {
+        let (mut due, mut always) = (TimedWatch::new(), TimedWatch::new());
         for step in &steps {
             due.step(step, None);
             always.step(step, Some(GRAIN));
             prop_assert_eq!(due.watch.members.cluster(), always.watch.members.cluster(), "after {:?}", step);
         }
         prop_assert_eq!(&due.log, &always.log);
-        // A life returns, and then is confirmed dead or given up, before it returns again; when replaced it is over.
+        // An incarnation must be confirmed dead or given up before it returns again. A replaced one never returns.
         let mut up = std::collections::BTreeSet::new();
         let mut over = std::collections::BTreeSet::new();
         for (_, transition) in due.log {
             match transition {
-                Transition::Returned(life) => prop_assert!(up.insert(life) && !over.contains(&life), "{:?}", life),
-                Transition::Confirmed(life) | Transition::GivenUp(life) => prop_assert!(up.remove(&life), "{:?}", life),
-                Transition::Leaving(life) => prop_assert!(up.contains(&life), "{:?}", life),
-                Transition::Replaced(life) => {
-                    up.remove(&life);
-                    prop_assert!(over.insert(life), "{:?}", life);
+                Transition::Returned(incarnation) => prop_assert!(up.insert(incarnation) && !over.contains(&incarnation), "{:?}", incarnation),
+                Transition::Confirmed(incarnation) | Transition::GivenUp(incarnation) => prop_assert!(up.remove(&incarnation), "{:?}", incarnation),
+                Transition::Leaving(incarnation) => prop_assert!(up.contains(&incarnation), "{:?}", incarnation),
+                Transition::Replaced(incarnation) => {
+                    up.remove(&incarnation);
+                    prop_assert!(over.insert(incarnation), "{:?}", incarnation);
                 }
             }
         }
         for peer in &due.watch.members.cluster().peers {
-            let is_up = peer.incarnation.is_some_and(|life| up.contains(&life));
+            let is_up = peer.incarnation.is_some_and(|incarnation| up.contains(&incarnation));
             prop_assert_eq!(is_up, peer.state != MemberState::Down, "{:?}", peer);
         }
     }
 
-    /// While all beat in time and miss nobody, nobody is anything but up.
+    /// All members stay up while their heartbeats are on time and report nobody as silent.
     #[test]
-    fn who_beats_in_time_is_up(pauses in prop::collection::vec(any::<Index>(), 1..60)) {
+    fn members_with_timely_heartbeats_stay_up(pauses in prop::collection::vec(any::<Index>(), 1..60)) {
         let mut watch = Watch::up(3);
         for pause in pauses {
             watch.now = watch.now + pause.index(SETTINGS.suspect as usize) as Millis;

@@ -88,7 +88,7 @@ impl Members {
     /// loaded their data or does not know their incarnation. Without the incarnation it could neither confirm their
     /// death nor agree on responsible nodes.
     pub(crate) fn relay_requests(&self) -> Vec<CompactString> {
-        let is_unloaded = |member: &Member| self.phase == Phase::Loading && member.has_all.is_none();
+        let is_unloaded = |member: &Member| self.phase == Phase::Loading && member.replicas_verified.is_none();
         let lacks =
             |member: &&Member| member.is_unreachable() && (is_unloaded(member) || member.contact() == Contact::Unknown);
         self.all.iter().filter(lacks).map(|member| member.peer.listed_address.clone()).collect()
@@ -101,12 +101,12 @@ impl Members {
     /// node may be the one that is cut off.
     pub(crate) fn can_serve_without(&self, member: &Member) -> bool {
         let helps = |other: &&Member| other.peer.phase == Phase::Serving && other.progress.is_linked();
-        let told = |known: &MemberGossip| known.is_relayed && known.address == member.peer.listed_address;
+        let confirms_relay = |known: &MemberGossip| known.is_relayed && known.address == member.peer.listed_address;
         let mut helpers = self.all.iter().filter(helps).peekable();
         member.is_unreachable()
             && match helpers.peek() {
                 None => member.progress.link == StreamState::Refused && member.contact() == Contact::Unknown,
-                Some(_) => helpers.all(|other| other.known.iter().any(told)),
+                Some(_) => helpers.all(|other| other.known.iter().any(confirms_relay)),
             }
     }
 }

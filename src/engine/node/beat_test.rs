@@ -1,4 +1,4 @@
-//! The life of instances that beat: each promise, and random histories against a model that knows only the last beat.
+//! Instances with heartbeats: each rule, and random histories against a model that stores only the last heartbeat.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ const INTERVAL: &str = "preserved.heart.beat.interval";
 const TIMEOUT: &str = "preserved.heart.beat.timeout";
 const DELETE_TIMEOUT: &str = "preserved.ip.delete.timeout";
 
-/// A node, checked after every step, with one subscriber of service `s` that takes every push.
+/// A node whose invariants are checked after each step. One subscriber of service `s` acknowledges every push.
 struct Scene {
     node: Node,
     now: Now,
@@ -64,7 +64,7 @@ impl Scene {
         beat
     }
 
-    /// All of service `s` by port, and whether they are healthy.
+    /// The port and the health of each instance of service `s`.
     fn shown(&mut self) -> Vec<(u16, bool)> {
         self.instances("s").into_iter().flatten().map(|(_, one)| (one.port, one.healthy)).collect()
     }
@@ -87,8 +87,8 @@ impl Scene {
         pushes
     }
 
-    /// Lets time pass up to `at`, polled whenever the node asks for it. Returns when something was pushed, and how many
-    /// hosts of it were healthy and how many not.
+    /// Advances to `at`, and polls at each deadline. Returns the time of each push, with its numbers of healthy and
+    /// unhealthy instances.
     fn until(&mut self, at: Millis) -> Vec<(Millis, usize, usize)> {
         let mut pushed = Vec::new();
         while let Some(due) = self.node.next_deadline().filter(|due| *due <= Tick(at)) {
@@ -103,7 +103,7 @@ impl Scene {
         pushed
     }
 
-    /// Lets time pass with nobody polling.
+    /// Advances time without polling the node.
     fn jump(&mut self, at: Millis) {
         self.now.wall += Tick(at).since(self.now.tick);
         self.now.tick = Tick(at);
@@ -153,7 +153,7 @@ fn beats_keep_an_instance_and_change_nothing() {
 }
 
 #[test]
-fn a_beat_heals_and_is_pushed_and_silence_counts_from_it() {
+fn a_heartbeat_restores_health_and_restarts_the_timeout() {
     let mut scene = Scene::new();
     scene.register(instance(80));
     scene.until(29_000);
@@ -172,7 +172,7 @@ fn an_instance_registered_unhealthy_stays_so_until_it_beats() {
 }
 
 #[test]
-fn metadata_shortens_and_lengthens_the_times() {
+fn metadata_shortens_and_lengthens_the_timeouts() {
     let mut scene = Scene::new();
     scene.register(timed(1, &[(INTERVAL, 1_000), (TIMEOUT, 3_000), (DELETE_TIMEOUT, 6_000)]));
     scene.register(timed(2, &[(TIMEOUT, 60_000), (DELETE_TIMEOUT, 90_000)]));
@@ -188,14 +188,14 @@ fn an_instance_with_its_client_beat_enabled_never_expires() {
     scene.register(Instance { metadata, ..instance(80) });
     scene.until(10_000_000);
     assert_eq!(scene.shown(), [(80, true)]);
-    // Registered again without it, it does.
+    // After a registration without that metadata, the instance expires.
     scene.register(instance(80));
     scene.until(10_015_000);
     assert_eq!(scene.shown(), [(80, false)]);
 }
 
 #[test]
-fn a_registration_again_is_a_beat_and_takes_its_times_and_health_along() {
+fn a_repeated_registration_counts_as_a_heartbeat_and_sets_timeouts_and_health() {
     let mut scene = Scene::new();
     scene.register(instance(80));
     scene.until(14_000);
@@ -215,7 +215,7 @@ fn a_registration_again_is_a_beat_and_takes_its_times_and_health_along() {
 }
 
 #[test]
-fn a_full_beat_registers_what_is_unknown_and_changes_nothing_that_is_known() {
+fn a_full_heartbeat_registers_an_unknown_instance_and_leaves_a_known_one_unchanged() {
     let mut scene = Scene::new();
     let first = Instance { weight: 3.0, ..timed(80, &[(INTERVAL, 1_000)]) };
     assert_eq!(scene.beat(80, Some(first.clone())), Beat::Alive { interval: 1_000 });
@@ -228,7 +228,7 @@ fn a_full_beat_registers_what_is_unknown_and_changes_nothing_that_is_known() {
 }
 
 #[test]
-fn what_does_not_beat_does_not_expire_but_a_beat_sets_its_health() {
+fn an_instance_that_needs_no_heartbeats_never_expires_but_one_makes_it_healthy() {
     let mut scene = Scene::new();
     scene.lasting(&Instance { healthy: false, ..instance(80) });
     assert_eq!(scene.beat(80, None), ALIVE);
@@ -238,7 +238,7 @@ fn what_does_not_beat_does_not_expire_but_a_beat_sets_its_health() {
 }
 
 #[test]
-fn a_lasting_registration_ends_the_beats_of_the_one_it_replaces_even_an_equal_one() {
+fn a_registration_without_heartbeats_cancels_the_timer_even_if_the_instance_is_equal() {
     let mut scene = Scene::new();
     for lasting in [instance(80), timed(80, &[(TIMEOUT, 60_000)])] {
         scene.register(instance(80));
@@ -254,7 +254,7 @@ fn a_lasting_registration_ends_the_beats_of_the_one_it_replaces_even_an_equal_on
 }
 
 #[test]
-fn beats_are_of_one_service_and_the_client_leaves_with_its_last() {
+fn heartbeats_count_per_service_and_a_client_is_removed_with_its_last_instance() {
     let mut scene = Scene::new();
     scene.register(instance(80));
     let other = Input::write(client(80), key("t"), WriteOperation::RegisterBeating(Box::new(instance(80))));
@@ -281,7 +281,7 @@ fn a_connection_that_is_gone_cannot_register_by_beating() {
 }
 
 #[test]
-fn all_instances_are_those_of_lists_and_the_disabled_ones() {
+fn the_full_listing_includes_disabled_instances_but_not_hidden_ones() {
     let mut scene = Scene::new();
     assert_eq!(scene.instances("s"), None, "only subscribed to");
     assert_eq!(scene.instances("nobody"), None);
@@ -296,7 +296,7 @@ fn all_instances_are_those_of_lists_and_the_disabled_ones() {
 }
 
 #[test]
-fn a_crowd_that_falls_silent_at_once_is_worked_off_at_once() {
+fn a_thousand_instances_that_fall_silent_together_expire_on_time() {
     let mut scene = Scene::new();
     for port in 1..=1_000 {
         let input = Input::write(client(port), key("s"), WriteOperation::RegisterBeating(Box::new(instance(port))));
@@ -314,13 +314,13 @@ enum Step {
     Beat(u16, usize, Option<usize>),
     Deregister(u16, usize),
     Disconnect(u16),
-    /// Polled whenever the node asks for it.
+    /// Time passes, and the node is polled at each deadline.
     Pass(Millis),
-    /// Polled only at the end.
+    /// Time passes, and the node is polled only at the end.
     Jump(Millis),
 }
 
-/// Timeout, delete timeout, and whether they count.
+/// The heartbeat timeout, the delete timeout, and whether they apply.
 const TIMES: [(u64, u64, bool); 5] = [
     (15_000, 30_000, true),
     (3_000, 6_000, true),
@@ -330,7 +330,7 @@ const TIMES: [(u64, u64, bool); 5] = [
 ];
 const NAMES: [&str; 2] = ["s", "t"];
 
-/// The same as they count.
+/// The timeouts that take effect.
 fn counting(times: usize) -> (u64, u64, bool) {
     let (timeout, delete, expires) = TIMES[times];
     (timeout, delete.max(5_000), expires)
@@ -364,12 +364,12 @@ fn of_times(port: u16, times: usize, healthy: bool) -> Instance {
 struct Known {
     times: usize,
     healthy: bool,
-    /// The last beat of one that must.
+    /// The time of the last heartbeat, if the instance needs heartbeats.
     last: Option<Millis>,
 }
 
 impl Known {
-    /// When silence is next to count.
+    /// When the next timeout ends.
     fn next(&self) -> Option<Millis> {
         let (timeout, delete, expires) = counting(self.times);
         let last = self.last.filter(|_| expires)?;
@@ -377,7 +377,7 @@ impl Known {
     }
 }
 
-/// Who is known where.
+/// The instances that the model expects.
 #[derive(Default)]
 struct Model(BTreeMap<(usize, u16), Known>);
 
@@ -408,7 +408,7 @@ impl Model {
     }
 }
 
-/// Both side by side, compared after every step.
+/// A node and the model, which are compared after each step.
 struct Pair {
     scene: Scene,
     model: Model,
@@ -485,7 +485,7 @@ impl Pair {
 
 proptest! {
     #[test]
-    fn health_is_what_the_last_beat_says(steps in prop::collection::vec(step(), 1..80)) {
+    fn health_follows_from_the_time_of_the_last_heartbeat(steps in prop::collection::vec(step(), 1..80)) {
         let mut pair = Pair { scene: Scene::new(), model: Model::default() };
         steps.iter().for_each(|step| pair.step(step));
         pair.pass(pair.scene.now.tick.0 + 200_000);

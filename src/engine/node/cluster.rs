@@ -34,7 +34,10 @@ impl Node {
         }
     }
 
-    /// Passes membership transitions on to Distro, and publishes them to readers.
+    /// Passes membership transitions on to Distro and the probe scheduler, and publishes them to readers.
+    ///
+    /// If owners have changed or a member is back, HTTP clients are asked to register again, because their last write
+    /// may have gone to another node. If this node was alone until now, their heartbeat timeouts restart.
     pub(super) fn apply_member_changes(&mut self, now: Now) {
         let Some(before) = self.distro.apply_transitions(now.tick, &self.registry, &mut self.members) else { return };
         self.trace_leases(now);
@@ -49,10 +52,12 @@ impl Node {
         }
     }
 
-    /// Handles a newly opened stream to a member, which starts or resumes the replication to it.
+    /// Handles a newly opened stream to a member, which starts or resumes the replication of publications and health
+    /// statuses to it. If `peer` is a new incarnation, the previous one counts as ended. Ignores nodes that are not
+    /// members.
     pub(super) fn linked(&mut self, now: Now, address: &str, peer: Incarnation) {
         let Some(member) = self.members.identify(address, peer) else { return };
-        member.progress.linked(now.tick, peer);
+        member.progress.stream_opened(now.tick, peer);
         if self.registry.status_digest() != 0 {
             self.status_sync.member_connected(now.tick, peer.node);
         }
@@ -60,9 +65,12 @@ impl Node {
     }
 
     /// Handles a stream to a member that ended or could not be opened. `refused` means that nobody listens there.
+    ///
+    /// Unacknowledged states are scheduled again. A loading node also sends its heartbeats early, so that the others
+    /// relay the data of that member.
     pub(super) fn unlinked(&mut self, now: Now, address: &str, refused: bool) {
         if let Some(member) = self.members.all.iter_mut().find(|member| member.peer.listed_address == address) {
-            member.progress.unlinked(now.tick, refused);
+            member.progress.stream_closed(now.tick, refused);
             if self.loading.is_some() {
                 // The others must know whom this node lacks.
                 self.members.hurry_heartbeats(now.tick);
@@ -119,7 +127,7 @@ impl Node {
             Message::Want { wanted } => self.distro.send_requested(now.tick, &mut self.members, from.node, wanted),
             Message::ConnectionBroke(client) => self.connection_broke(now, &client, false),
             Message::LeaveTaken => member.progress.knows_leaving = true,
-            Message::HealthStatuses(told) => self.receive_statuses(now, from.node, &told),
+            Message::HealthStatuses(statuses) => self.receive_statuses(now, from.node, &statuses),
         }
     }
 
@@ -205,6 +213,9 @@ impl Node {
 
     /// Runs the failure detector, loading, leases and takeovers, and appends the messages for members to `out`.
     /// `elapsed` is the time since the last poll, without pauses.
+    ///
+    /// While a member is silent, it also gives HTTP clients more time, because their heartbeats may be going to that
+    /// member.
     pub(super) fn poll_cluster(&mut self, now: Now, elapsed: Millis, out: &mut Vec<Output>) {
         self.members.poll(now.tick);
         self.apply_member_changes(now);
@@ -236,6 +247,9 @@ impl Node {
 
     /// Appends all due messages for members to `out`: heartbeats, acknowledgements, health statuses, states and
     /// digests, in this order.
+    ///
+    /// A loading member gets its digest only after the health statuses, because a matching digest lets it serve. A
+    /// leaving node appends [`Output::Left`] once all members have acknowledged that it leaves.
     fn send_messages(&mut self, now: Now, out: &mut Vec<Output>) {
         let time = self.time(now);
         let mut messages = self.members.due_heartbeats_and_acks(now, time, self.registry.status_digest());
@@ -272,14 +286,14 @@ impl Node {
 
     /// The liveness and the replication progress of each member, for status pages.
     pub fn member_details(&self, now: Tick) -> Vec<MemberDetail> {
-        let detail = |Member { peer, progress, heard, has_all, .. }: &Member| MemberDetail {
+        let detail = |Member { peer, progress, heard, replicas_verified, .. }: &Member| MemberDetail {
             peer: peer.clone(),
             linked: progress.is_linked(),
             heard: heard.map(|at| now.since(at)),
             owns: peer.incarnation.map_or(0, |incarnation| self.distro.owned_by(incarnation)),
             behind: progress.behind(),
             verified: progress.verified.map(|at| now.since(at)),
-            has_all: has_all.map(|at| now.since(at)),
+            replicas_verified: replicas_verified.map(|at| now.since(at)),
         };
         self.members.all.iter().map(detail).collect()
     }

@@ -1,4 +1,4 @@
-//! A few nodes that hear each other at once: what one is told all know, and what becomes of it when one goes.
+//! Replication, restarts and failures in a small cluster whose messages arrive without delay.
 
 use roster_model::{ClientId, CloseReason, Published, limits};
 use roster_wire::peer::{MemberState, Message, Phase};
@@ -7,7 +7,7 @@ use super::*;
 use crate::node::nodes_test::{LEASE, Nodes, SETTINGS, address, key, one};
 
 #[test]
-fn what_one_is_told_all_know_and_forget() {
+fn registrations_and_removals_reach_all_nodes() {
     let mut nodes = Nodes::start(3);
     nodes.publish(0, "a", "s", 1);
     nodes.pass(60);
@@ -33,7 +33,7 @@ fn the_clients_of_a_dead_node_stay_for_their_lease_and_no_longer() {
 }
 
 #[test]
-fn a_node_that_comes_back_has_all_before_it_serves() {
+fn a_restarted_node_loads_all_publications_before_it_serves() {
     let mut nodes = Nodes::start(3);
     nodes.publish(0, "a", "s", 1);
     nodes.publish(1, "b", "s", 2);
@@ -44,13 +44,13 @@ fn a_node_that_comes_back_has_all_before_it_serves() {
     assert_eq!(nodes.nodes[0].as_ref().expect("runs").cluster().phase, Phase::Loading);
     nodes.pass(200);
     assert_eq!(nodes.nodes[0].as_ref().expect("runs").cluster().phase, Phase::Serving);
-    assert_eq!(nodes.counts("s"), [2, 2, 2], "those of its earlier life too");
+    assert_eq!(nodes.counts("s"), [2, 2, 2], "those of its earlier incarnation too");
     nodes.pass(40_000);
     assert_eq!(nodes.counts("s"), [1, 1, 1]);
 }
 
 #[test]
-fn a_client_known_by_its_address_moves_when_its_node_dies() {
+fn an_http_client_gets_a_new_owner_when_its_node_dies() {
     let mut nodes = Nodes::start(3);
     for port in 0..30 {
         let client = ClientId::address("10.0.0.1", port);
@@ -74,7 +74,7 @@ fn a_client_known_by_its_address_moves_when_its_node_dies() {
 }
 
 #[test]
-fn a_node_that_leaves_takes_nothing_along() {
+fn the_clients_of_a_leaving_node_stay_for_their_lease() {
     let mut nodes = Nodes::start(3);
     nodes.publish(0, "a", "s", 1);
     nodes.handle(0, Input::Leave);
@@ -90,7 +90,7 @@ fn a_node_that_leaves_takes_nothing_along() {
 }
 
 #[test]
-fn nothing_much_is_said_while_nothing_happens() {
+fn an_idle_cluster_sends_only_heartbeats_and_digests() {
     let mut nodes = Nodes::start(3);
     for client in 0..200 {
         nodes.publish(client % 3, &format!("c{client}"), "s", client as u16);
@@ -98,7 +98,7 @@ fn nothing_much_is_said_while_nothing_happens() {
     nodes.pass(10_000);
     let before = nodes.said;
     nodes.pass(10_000);
-    // Six directions: a heartbeat each half second, a digest and its comparison each five.
+    // On each of the six streams: a heartbeat every 500 ms, and a digest and its answer every 5 s.
     assert!(nodes.said - before <= 6 * (20 + 4) + 12, "{}", nodes.said - before);
     let cluster = nodes.nodes[0].as_ref().expect("runs").cluster().clone();
     assert!(cluster.peers.iter().all(|peer| peer.state == MemberState::Up));
@@ -121,13 +121,13 @@ fn members_that_agree_find_no_difference_however_much_changes() {
 }
 
 #[test]
-fn what_went_wrong_is_repaired_and_nothing_else() {
+fn anti_entropy_repairs_damaged_replicas_in_one_round() {
     let mut nodes = Nodes::start(3);
     for client in 0..60 {
         nodes.publish(client % 3, &format!("c{client}"), "s", client as u16);
     }
     nodes.pass(6_000);
-    // Copies are removed without a reason: some node 0 has, and their owner is told nothing of it.
+    // Damage node 0: remove some of its replicas without the knowledge of their owner.
     let owner = nodes.nodes[1].as_ref().expect("runs").cluster().this;
     let removed = |state| Arc::new(roster_model::PublicationState { publication: None, ..state });
     let states = nodes.owned(1).into_iter().take(8).map(removed).collect();
@@ -145,7 +145,7 @@ fn what_went_wrong_is_repaired_and_nothing_else() {
 }
 
 #[test]
-fn states_that_are_lost_are_told_again() {
+fn lost_states_are_resent() {
     let mut nodes = Nodes::start(3);
     nodes.lost = |message| matches!(message, Message::Sync { .. });
     nodes.publish(0, "a", "s", 1);
@@ -161,11 +161,11 @@ fn states_that_are_lost_are_told_again() {
 }
 
 #[test]
-fn what_a_node_alone_kept_is_shown_at_once_and_goes_with_its_lease() {
+fn a_single_node_lists_its_journal_at_once_until_the_leases_end() {
     let mut nodes = Nodes::start(1);
     nodes.publish(0, "a", "s", 1);
     nodes.publish(0, "b", "s", 2);
-    nodes.keep(0);
+    nodes.save_journal(0);
     nodes.kill(0);
     nodes.run(0);
     assert_eq!(nodes.counts("s"), [2]);
@@ -176,13 +176,13 @@ fn what_a_node_alone_kept_is_shown_at_once_and_goes_with_its_lease() {
 }
 
 #[test]
-fn what_all_kept_is_there_after_all_restarted() {
+fn journals_restore_all_publications_after_a_restart_of_all_nodes() {
     let mut nodes = Nodes::start(3);
     nodes.publish(0, "a", "s", 1);
     nodes.publish(1, "b", "s", 2);
     nodes.register_beating(3..9);
     nodes.pass(1_000);
-    (0..3).for_each(|index| nodes.keep(index));
+    (0..3).for_each(|index| nodes.save_journal(index));
     (0..3).for_each(|index| nodes.kill(index));
     nodes.pass(5_000);
     (0..3).for_each(|index| nodes.run(index));
@@ -193,17 +193,17 @@ fn what_all_kept_is_there_after_all_restarted() {
 }
 
 #[test]
-fn a_client_whose_owner_changes_is_kept_by_the_one_or_the_other() {
+fn a_publication_is_in_some_journal_during_a_takeover() {
     let mut nodes = Nodes::start(3);
     let client = ClientId::address("10.0.0.1", 3);
     let after = nodes.nodes[0].as_ref().expect("runs").cluster().responsible(&client).0 as usize - 1;
     let before = (after + 1) % 3;
     nodes.handle(before, Input::write(client, key("s"), WriteOperation::Register(one(3))));
-    nodes.keep(before);
+    nodes.save_journal(before);
     nodes.pass(1_000);
     assert_eq!((nodes.owned(before).len(), nodes.owned(after).len()), (0, 1));
-    // Who owns it now has not kept it yet.
-    nodes.keep(before);
+    // The new owner has not saved it in its journal yet.
+    nodes.save_journal(before);
     (0..3).for_each(|index| nodes.kill(index));
     (0..3).for_each(|index| nodes.run(index));
     nodes.pass(1_000);
@@ -211,11 +211,11 @@ fn a_client_whose_owner_changes_is_kept_by_the_one_or_the_other() {
 }
 
 #[test]
-fn what_a_node_kept_is_nothing_beside_one_that_lived_on() {
+fn a_journal_does_not_restore_leases_that_ended_while_others_served() {
     let mut nodes = Nodes::start(3);
     nodes.publish(0, "a", "s", 1);
     nodes.pass(1_000);
-    nodes.keep(0);
+    nodes.save_journal(0);
     nodes.kill(0);
     nodes.pass(60_000);
     assert_eq!(nodes.counts("s"), [0, 0]);
@@ -225,11 +225,11 @@ fn what_a_node_kept_is_nothing_beside_one_that_lived_on() {
 }
 
 #[test]
-fn what_a_node_kept_counts_when_it_is_the_first_of_all() {
+fn the_first_node_to_start_restores_its_journal_and_replicates_it() {
     let mut nodes = Nodes::start(3);
     nodes.publish(0, "a", "s", 1);
     nodes.pass(1_000);
-    nodes.keep(0);
+    nodes.save_journal(0);
     (0..3).for_each(|index| nodes.kill(index));
     nodes.run(0);
     for other in [1, 2] {
@@ -248,7 +248,7 @@ fn what_a_node_kept_counts_when_it_is_the_first_of_all() {
 }
 
 #[test]
-fn a_node_has_left_when_all_know() {
+fn a_leaving_node_waits_for_the_acks_of_its_members() {
     let mut nodes = Nodes::start(3);
     nodes.publish(0, "a", "s", 1);
     let left = |nodes: &mut Nodes| {
@@ -286,7 +286,7 @@ fn self_preservation_holds_back_leases_that_end_together() {
 }
 
 #[test]
-fn self_preservation_holds_back_the_silent_and_not_who_says_that_it_goes() {
+fn self_preservation_delays_expiries_but_not_deregistrations() {
     let mut nodes = Nodes::start_with(1, preserving(30));
     nodes.register_beating(1..11);
     nodes.pass(36_000);
@@ -305,9 +305,9 @@ fn self_preservation_holds_back_the_silent_and_not_who_says_that_it_goes() {
     assert_eq!(nodes.counts("s"), [0]);
 }
 
-/// Whoever took the client over ended: it looked for the instance whose beats it was to expect.
+/// Regression: the node that took over the client panicked when it looked up the instance for the heartbeat timer.
 #[test]
-fn what_says_that_it_beats_and_has_no_instance_harms_nobody() {
+fn taking_over_a_heartbeat_publication_without_instances_does_not_panic() {
     let mut nodes = Nodes::start(3);
     nodes.register_beating(1..2);
     nodes.pass(1_000);
@@ -325,7 +325,7 @@ fn what_says_that_it_beats_and_has_no_instance_harms_nobody() {
 }
 
 #[test]
-fn what_came_before_the_way_back_was_open_is_acknowledged_when_it_is() {
+fn acks_wait_until_there_is_a_stream_to_the_sender() {
     let mut nodes = Nodes::start(2);
     nodes.handle(1, Input::Unlinked { address: address(0), vacant: false });
     nodes.publish(0, "1_10.0.0.1_1", "orders", 1);
@@ -341,12 +341,12 @@ fn what_came_before_the_way_back_was_open_is_acknowledged_when_it_is() {
 }
 
 #[test]
-fn nodes_that_all_start_again_have_what_all_kept_before_they_serve() {
+fn nodes_that_restart_together_merge_all_journals_before_they_serve() {
     let mut nodes = Nodes::start(3);
     nodes.publish(0, "a", "s", 1);
     nodes.publish(1, "b", "s", 2);
     nodes.pass(1_000);
-    (0..3).for_each(|index| nodes.keep(index));
+    (0..3).for_each(|index| nodes.save_journal(index));
     (0..3).for_each(|index| nodes.kill(index));
     nodes.pass(1_000);
     for index in 0..3 {
@@ -364,23 +364,24 @@ fn nodes_that_all_start_again_have_what_all_kept_before_they_serve() {
     }
 }
 
-/// Its clients are nobody's until they are heard of again: the others wrote their files before that, and without them.
+/// The restarted node must save the ownerless publications of its former clients. The other nodes saved their journals
+/// while those had an owner, and so left them out.
 #[test]
 fn clients_of_a_node_whose_disk_was_emptied_outlive_a_restart_of_all() {
     let mut nodes = Nodes::start(3);
     nodes.publish(2, "c", "s", 9);
     nodes.register_beating(10..40);
     nodes.pass(12_000);
-    (0..3).for_each(|index| nodes.keep(index));
+    (0..3).for_each(|index| nodes.save_journal(index));
     nodes.kill(2);
-    nodes.empty(2);
+    nodes.wipe_disk(2);
     nodes.run(2);
     while nodes.cluster(2).phase == Phase::Loading {
         nodes.pass(10);
     }
     assert_eq!(nodes.counts("s"), [31; 3]);
-    // As soon as it serves, and before anybody else did.
-    nodes.keep(2);
+    // It saves its journal as soon as it serves, before any other node saves again.
+    nodes.save_journal(2);
     (0..3).for_each(|index| nodes.kill(index));
     (0..3).for_each(|index| nodes.run(index));
     nodes.pass(1_000);
@@ -388,7 +389,7 @@ fn clients_of_a_node_whose_disk_was_emptied_outlive_a_restart_of_all() {
 }
 
 #[test]
-fn only_what_changed_is_written_again_and_a_beat_is_no_change() {
+fn the_journal_saves_only_changes_and_a_heartbeat_is_not_a_change() {
     let mut nodes = Nodes::start(1);
     nodes.register_beating(1..300);
     let written = |nodes: &mut Nodes| {
@@ -404,7 +405,7 @@ fn only_what_changed_is_written_again_and_a_beat_is_no_change() {
 }
 
 #[test]
-fn a_time_that_is_years_ahead_spoils_no_other_times() {
+fn a_version_from_the_far_future_does_not_advance_other_timestamps() {
     let mut nodes = Nodes::start(2);
     let (client, ahead) = (ClientId::address("10.0.0.1", 1), HybridTime::at(nodes.now().wall + 100_000_000_000));
     let register = |port| Input::write(client.clone(), key("s"), WriteOperation::Register(one(port)));

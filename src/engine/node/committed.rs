@@ -14,7 +14,8 @@ use crate::{
 };
 
 impl Node {
-    /// Applies changes that Raft committed.
+    /// Applies changes that Raft committed, each to the part of the node that stores it: namespaces, switches, origins,
+    /// access rules, configs or the registry. Subscribers and config listeners are notified as for any other change.
     pub(super) fn committed(&mut self, now: Now, changes: Vec<CommittedChange>) {
         for change in changes {
             let (by, change) = match change {

@@ -121,7 +121,7 @@ fn a_change_is_pushed_at_once_with_the_namespace_as_the_client_wrote_it() {
 }
 
 #[test]
-fn a_client_that_never_acks_is_told_six_times_and_then_of_the_next_change() {
+fn a_listener_that_never_acks_gets_six_attempts_and_then_the_next_change() {
     let mut scene = Scene::new();
     scene.listen(0, 0);
     for expected in [6, 1] {
@@ -131,7 +131,7 @@ fn a_client_that_never_acks_is_told_six_times_and_then_of_the_next_change() {
 }
 
 #[test]
-fn a_change_during_a_push_is_told_however_often_the_client_has_refused() {
+fn a_change_during_a_push_is_sent_however_often_the_client_has_refused() {
     let mut scene = Scene::new();
     scene.listen(0, 0);
     scene.change(0, false);

@@ -13,6 +13,9 @@ use crate::{
 impl Node {
     /// Handles the end of a connection. Usually the client is removed or held at once. If a provider's connection broke
     /// behind a proxy, the decision waits until it is known whether the proxy failed.
+    ///
+    /// In that case the members are told of the broken connection, because they may have lost clients of the same
+    /// proxy.
     pub(super) fn disconnect(&mut self, now: Now, id: &ClientId, reason: CloseReason) {
         self.detect_pause(now);
         let Ok(client) = self.registry.connected(id) else { return };

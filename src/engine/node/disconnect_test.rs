@@ -140,7 +140,7 @@ fn an_outage_lasts_at_all_nodes_while_the_proxy_closes_connections_slowly() {
 #[test]
 fn a_journal_does_not_revive_an_expired_instance_if_the_network_comes_up_late() {
     let mut nodes = with_providers(&[(0, "s", 1)]);
-    nodes.keep(0);
+    nodes.save_journal(0);
     nodes.kill(0);
     nodes.pass(4 * LEASE);
     nodes.run(0);
@@ -179,7 +179,7 @@ fn a_deregistration_ends_a_hold_at_once() {
 fn a_journal_does_not_revive_an_expired_instance() {
     for after_expiry in [0, 2_000, 10_000] {
         let mut nodes = with_providers(&[(0, "s", 1)]);
-        nodes.keep(0);
+        nodes.save_journal(0);
         nodes.kill(0);
         nodes.pass(SETTINGS.member.suspect + SETTINGS.leases.node.of(Sdk::Java) + 100 + after_expiry);
         assert_eq!(nodes.counts("s"), [0; 2]);

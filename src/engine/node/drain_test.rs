@@ -157,7 +157,7 @@ fn subscribers_are_unaware_until_they_acknowledge_a_list_without_the_instance() 
 }
 
 #[test]
-fn what_is_drained_is_forgotten_when_the_instance_is_gone() {
+fn a_drain_expires_a_minute_after_its_instance_is_gone() {
     let mut scene = Scene::new();
     scene.register(&"publisher".into(), 1);
     scene.drain(1);

@@ -129,7 +129,7 @@ impl Scene {
         self.handle(Input::Acked { client: push.client.clone(), push: Some(push.number), success });
     }
 
-    /// Until nothing is due. Returns all that clients were told.
+    /// Runs until nothing is due. Returns all messages that clients received.
     fn settle(&mut self) -> Vec<Push> {
         let mut all = Vec::new();
         while let Some(pushes) = self.poll() {
@@ -157,7 +157,7 @@ fn watchers_are_told_while_names_change_faster_than_all_patterns_are_compared() 
 }
 
 #[test]
-fn the_end_comes_after_all_services_are_acknowledged() {
+fn the_initial_sync_ends_after_all_services_are_acknowledged() {
     let mut scene = Scene::new();
     (0..SERVICES).for_each(|number| scene.publish(number, true));
     scene.watch(0, &pattern(0), None, |_| {});
@@ -195,7 +195,7 @@ fn a_service_that_disappears_while_a_client_asks_is_not_announced() {
 }
 
 #[test]
-fn a_client_that_never_answers_is_not_told_for_ever() {
+fn retries_to_a_watcher_that_never_answers_are_limited() {
     let mut scene = Scene::new();
     (0..SERVICES).for_each(|number| scene.publish(number, true));
     scene.watch(0, &pattern(0), None, |_| {});

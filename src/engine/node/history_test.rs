@@ -1,6 +1,6 @@
-//! Random histories of a node: whatever happens in whatever order, readers are never shown something older, and once it is
-//! quiet every subscriber holds what a query shows. Subscribers behave as SDKs do: they keep a list only when its stamp is
-//! larger, over reconnects too; they answer late, refuse, or never answer.
+//! Random histories of one node. Readers never get an older list, and in the end every subscriber has the list that a
+//! query returns. Subscribers behave like SDKs: they accept only a list with a later timestamp, also after a reconnect,
+//! and they acknowledge late, refuse, or never answer.
 
 use std::collections::BTreeMap;
 
@@ -48,20 +48,20 @@ enum Step {
     /// Ports; odd ones are in cluster `c1`, those that divide by three are unhealthy.
     Register(u8, u8, Vec<u16>),
     Deregister(u8, u8),
-    /// By a client that is known by its address.
+    /// A registration by an HTTP client.
     Address(u8, bool),
-    /// Of that client, with the whole instance or without.
+    /// A heartbeat of that HTTP client, with or without the description of its instance.
     Beat(u8, bool),
-    /// A persistent instance comes or goes.
+    /// A persistent instance is registered or deregistered.
     Persistent(u8, u16, bool),
-    /// Which of the things operators do.
+    /// An operation of an operator, chosen by number.
     Operate(u8, u8),
-    /// What nobody needs is forgotten.
+    /// Expired persistent data is removed.
     Forget,
     Subscribe(u8, u8, usize),
     Unsubscribe(u8, u8),
     Query(u8, usize, bool),
-    /// Which of the pushes a client holds it answers, and whether it takes it.
+    /// A client acknowledges or refuses one of its unanswered pushes.
     Answer(u8, usize, bool),
     /// A push is lost: never applied, never answered.
     Lose(u8),
@@ -134,7 +134,7 @@ type ReadList = (Millis, String, bool);
 struct Subscriber {
     /// What it applied, by service and filter, as the cache of an SDK: it outlives connections.
     held: BTreeMap<(u8, usize), ReadList>,
-    /// What it wants, with the last stamp that was sent to it for that.
+    /// Its subscriptions, each with the timestamp of the last list that was sent for it.
     wants: BTreeMap<u8, (usize, Millis)>,
     /// Pushes on their way or not answered yet, with the service and the filter.
     holds: Vec<(Push, u8, usize)>,
@@ -149,7 +149,7 @@ impl Subscriber {
         }
     }
 
-    /// A list leaves for this subscriber: it must be newer than the one before.
+    /// Records a list that is sent to this subscriber. It must be newer than the previous one.
     fn sent(&mut self, service: u8, filter: usize, stamp: Millis) {
         if let Some((_, last)) = self.wants.insert(service, (filter, stamp)) {
             assert!(stamp > last, "{stamp} after {last}");
@@ -165,9 +165,9 @@ struct World {
     watchers: Vec<Watched>,
     /// The newest list anybody was shown, by service and selection.
     newest: BTreeMap<(u8, usize, bool), ReadList>,
-    /// Whose push a number was.
+    /// The receiver of each push, by the number of the push.
     pushes: BTreeMap<PushNo, (u8, u8)>,
-    /// All that came out.
+    /// All outputs so far.
     trace: String,
 }
 
@@ -268,7 +268,7 @@ impl World {
             "nobody is pushed what it does not want"
         );
         subscriber.sent(service, filter, push.listed().list.stamp);
-        // A slow connection: what is superseded never leaves.
+        // A slow connection drops a push that a newer one has superseded.
         if client.is_multiple_of(2) {
             subscriber.holds.retain(|(held, ..)| Some(held.number) != push.supersedes);
         }
@@ -289,7 +289,7 @@ impl World {
         self.handle(Input::Acked { client: push.client, push: number, success: taken });
     }
 
-    /// Lets time pass, polled whenever the node asks for it. With `answering` every push is taken as it leaves.
+    /// Advances time, and polls at each deadline. With `answering`, every push is acknowledged at once.
     fn pass(&mut self, millis: Millis, answering: bool) {
         let end = self.now.tick + millis;
         let mut polls = 0;
@@ -315,7 +315,7 @@ impl World {
         }));
     }
 
-    /// Nodes agree at once.
+    /// Commits the proposal at once, without Raft.
     fn propose(&mut self, proposal: Proposal) {
         let judged = self.node.handle(self.now, Input::Validate(Box::new(proposal)));
         if let Ok(Reply::Validated(Some(proposal))) = judged {
@@ -324,7 +324,7 @@ impl World {
         }
     }
 
-    /// What nobody needs any more is forgotten.
+    /// Removes expired persistent data.
     fn forget(&mut self) {
         let Some(Reply::Expired(keys, _)) = self.handle(Input::FindExpired { after: None }) else {
             unreachable!("asked for what may be forgotten")
@@ -406,7 +406,7 @@ impl World {
         }
     }
 
-    /// Everybody answers from now on; after the longest pause all must be told and nothing be left to do.
+    /// From now on all subscribers answer. After the longest retry delay they must be up to date, with nothing due.
     fn come_to_rest(&mut self) {
         for client in 0..CLIENTS {
             while !self.subscriber(client).holds.is_empty() {

@@ -1,4 +1,4 @@
-//! An hour of heartbeats in simulated time: whatever the node keeps, it keeps as much of it in the end as in the beginning.
+//! An hour of heartbeats in simulated time. The tables of the node must be no larger at the end than at the start.
 
 use roster_model::{Attributes, ClientId, Instance, ServiceKey};
 
@@ -13,17 +13,17 @@ const HOUR: Millis = 3_600_000;
 /// How long silence lasts until an instance is removed, in intervals, and a little more.
 const SILENCE: usize = 7;
 
-/// A node with instances that beat, a few of which are replaced each interval, and readers that take every push.
+/// A node with heartbeat instances, of which a few are replaced in each interval. Subscribers acknowledge every push.
 struct World {
     node: Node,
     now: Now,
-    /// Numbers of those that beat: older ones leave, and as many newer ones join.
+    /// The numbers of the instances that send heartbeats. The oldest leave, and as many new ones join.
     beating: std::ops::Range<usize>,
     outputs: Vec<Output>,
     pushed: u64,
 }
 
-/// What can be counted.
+/// The sizes of the node's tables.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Sizes {
     clients: usize,
@@ -83,7 +83,7 @@ impl World {
         self.beating.end += count;
     }
 
-    /// Half of the oldest say that they leave, the others fall silent.
+    /// Half of the oldest instances deregister. The others stop their heartbeats.
     fn leave(&mut self, count: usize) {
         for number in self.beating.start..self.beating.start + count {
             if number % 2 == 0 {
@@ -93,7 +93,8 @@ impl World {
         self.beating.start += count;
     }
 
-    /// One interval: some leave and join, all beat once, spread over it, and what is due is done when it is due.
+    /// Runs one interval: some instances leave and join, each sends one heartbeat, and the node is polled at each
+    /// deadline.
     fn interval(&mut self, replaced: usize) {
         self.leave(replaced);
         self.join(replaced);
@@ -144,7 +145,7 @@ impl World {
 /// Lets `instances` beat for an hour, of which `replaced` leave and join each interval.
 fn an_hour(instances: usize, replaced: usize) {
     let mut world = World::new(instances);
-    // Until as many are silent as there will ever be.
+    // Warm up until the number of silent instances has reached its maximum.
     (0..SILENCE).for_each(|_| world.interval(replaced));
     let (before, encoded) = (world.sizes(), world.node.stats().size.encoded_bytes);
     while world.now.tick.0 < HOUR {
@@ -155,7 +156,7 @@ fn an_hour(instances: usize, replaced: usize) {
     let kept = world.node.stats().size.encoded_bytes;
     assert!(kept <= encoded + encoded / 4, "encoded lists grew from {encoded} to {kept} bytes");
     assert!(world.pushed > 0, "readers saw the changes");
-    // And when all have left, nothing is.
+    // After all instances have left, the tables are empty.
     world.leave(instances);
     world.until(world.now.tick.0 + 2 * 60_000);
     let empty = world.sizes();

@@ -43,6 +43,8 @@ impl Loading {
 impl Node {
     /// Takes a batch of states from the journal. A single node applies them at once. A member of a cluster keeps them
     /// until it has the data of the others, which may be newer.
+    ///
+    /// A member also waits a moment from now on for unreachable nodes, because they may be starting at the same time.
     pub(super) fn restore(&mut self, now: Now, at: JournalTime, mut states: Vec<PublicationState>) {
         for lease in states.iter_mut().filter_map(|state| state.lease.as_mut()) {
             *lease = lease.saturating_sub(at.leases);
@@ -54,7 +56,11 @@ impl Node {
                 journal.states.extend(states);
                 loading.grace_until = now.tick + limits::TOGETHER_MILLIS;
             }
-            None => states.into_iter().for_each(|state| self.restore_state(now, state, None)),
+            None => {
+                for state in states {
+                    self.restore_state(now, state, None);
+                }
+            }
         }
     }
 
@@ -103,6 +109,9 @@ impl Node {
 
     /// Advances the start of the node: replays the journal when it may, and begins to serve when all data is there or
     /// `loading_limit` is over. `elapsed` is the time since the last poll, without pauses.
+    ///
+    /// While no other node serves, it also postpones all leases by `elapsed`, because clients have no node to return
+    /// to.
     pub(super) fn advance_loading(&mut self, now: Now, elapsed: Millis) {
         if self.loading.is_none() {
             return;
@@ -144,7 +153,9 @@ impl Node {
             if awaits_silent { self.members.can_serve_without(member) } else { member.is_unreachable() }
         };
         let is_met = |member: &Member| match member.peer.phase {
-            Phase::Serving => member.has_all.is_some() || now >= *grace_until && self.members.can_serve_without(member),
+            Phase::Serving => {
+                member.replicas_verified.is_some() || now >= *grace_until && self.members.can_serve_without(member)
+            }
             Phase::Loading | Phase::Leaving => {
                 member.contact() != Contact::Unknown || now >= *grace_until && is_absent(member)
             }
@@ -154,6 +165,9 @@ impl Node {
 
     /// Restores the next batch of publications from the journal of the previous run. After the last batch it drops the
     /// loaded journal, and makes digests to all members due.
+    ///
+    /// It also resets ranks that lie in the future to the lowest rank. They come from an earlier steady clock, which a
+    /// node without a disk has since begun anew, and would hide the registrations of clients that connected later.
     fn replay_journal(&mut self, now: Now) {
         let Some(journal) = self.loading.as_mut().and_then(|loading| loading.journal.as_mut()) else { return };
         journal.is_replaying = true;
@@ -202,7 +216,7 @@ impl Node {
             return Some(Tick(0));
         }
         let until = loading.until?;
-        let lacking = self.members.all.iter().filter(|member| member.has_all.is_none());
+        let lacking = self.members.all.iter().filter(|member| member.replicas_verified.is_none());
         let due =
             lacking.map(|member| if self.members.can_serve_without(member) { loading.grace_until } else { until });
         Some(due.max().unwrap_or_default().min(until))

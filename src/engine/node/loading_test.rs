@@ -1,4 +1,4 @@
-//! What a node that starts serves with, when it does not reach all others.
+//! The data with which a starting node begins to serve if it cannot reach all members.
 
 use roster_model::{CloseReason, ServiceKey, limits};
 use roster_wire::peer::{MemberState, Message, Phase};
@@ -9,19 +9,19 @@ use crate::{
     node::nodes_test::{LEASE, Nodes, SETTINGS, address},
 };
 
-/// Three nodes with clients, by connections to two of them and by addresses, and how many they are together.
+/// Three nodes, with gRPC clients at two of them and with HTTP clients. Also returns the number of instances.
 fn served() -> (Nodes, usize) {
     let mut nodes = Nodes::start(3);
     for index in 1..3 {
         nodes.publish(index, &format!("c{index}"), "s", index as u16);
     }
     nodes.register_beating(10..40);
-    // Longer than what counts as recent.
+    // Wait until the publications no longer count as recent changes.
     nodes.pass(12_000);
     (nodes, 32)
 }
 
-/// Starts node 0 again, which does not reach these.
+/// Restarts node 0, and cuts it off from `others`.
 fn start_without(nodes: &mut Nodes, others: &[usize]) {
     nodes.kill(0);
     nodes.pass(1_000);
@@ -29,7 +29,7 @@ fn start_without(nodes: &mut Nodes, others: &[usize]) {
     others.iter().for_each(|other| nodes.cut(0, *other));
 }
 
-/// Lets time pass until node 0 serves; how long that took.
+/// Advances time until node 0 serves. Returns how long that took.
 fn until_served(nodes: &mut Nodes) -> Millis {
     let began = nodes.tick;
     while nodes.cluster(0).phase == Phase::Loading {
@@ -39,7 +39,7 @@ fn until_served(nodes: &mut Nodes) -> Millis {
     nodes.tick.since(began)
 }
 
-/// Whatever beats beats from now on, at the node that owns it.
+/// Sends a heartbeat for each HTTP client that the node `at` owns.
 fn beat(nodes: &mut Nodes, at: usize) {
     for state in nodes.owned(at).into_iter().filter(|state| state.id.client.is_address()) {
         let service = ServiceKey::clone(&state.id.service);
@@ -48,7 +48,7 @@ fn beat(nodes: &mut Nodes, at: usize) {
 }
 
 #[test]
-fn a_node_has_the_clients_of_one_that_it_alone_does_not_reach() {
+fn a_starting_node_loads_an_unreachable_member_through_a_relay() {
     let (mut nodes, all) = served();
     start_without(&mut nodes, &[1]);
     let took = until_served(&mut nodes);
@@ -56,7 +56,7 @@ fn a_node_has_the_clients_of_one_that_it_alone_does_not_reach() {
     assert_eq!(nodes.count(0, "s"), all);
     assert_eq!(nodes.cluster(0).peers[0].state, MemberState::Suspect);
 
-    // They are alive, and what becomes of them is passed on.
+    // The clients of node 1 stay listed, and node 2 relays their changes.
     nodes.publish(1, "later", "s", 90);
     for _ in 0..12 {
         (0..3).for_each(|index| beat(&mut nodes, index));
@@ -78,9 +78,9 @@ fn a_node_has_the_clients_of_one_that_it_alone_does_not_reach() {
 }
 
 #[test]
-fn news_of_one_that_is_lacked_are_passed_on_before_it_is_met_by_hearsay() {
+fn changes_of_an_unreachable_member_are_relayed_before_its_incarnation_is_known() {
     let (mut nodes, all) = served();
-    // Of what node 2 knows nothing is heard.
+    // Drop the heartbeats in which node 2 reports the incarnation of node 1.
     nodes.lost = |message| matches!(message, Message::Heartbeat(heartbeat) if !heartbeat.known.is_empty());
     start_without(&mut nodes, &[1]);
     nodes.pass(1_000);
@@ -90,7 +90,7 @@ fn news_of_one_that_is_lacked_are_passed_on_before_it_is_met_by_hearsay() {
 }
 
 #[test]
-fn a_node_has_the_clients_of_one_that_died_while_they_are_under_lease() {
+fn a_starting_node_loads_the_leased_publications_of_a_dead_member() {
     for away in [0, 500, 1_500, 10_000] {
         let (mut nodes, _) = served();
         nodes.kill(0);
@@ -110,7 +110,7 @@ fn a_node_has_the_clients_of_one_that_died_while_they_are_under_lease() {
 }
 
 #[test]
-fn a_node_has_the_clients_of_one_that_all_lost() {
+fn a_starting_node_loads_the_publications_of_a_member_that_nobody_reaches() {
     let (mut nodes, all) = served();
     nodes.cut(1, 2);
     start_without(&mut nodes, &[1]);
@@ -123,23 +123,23 @@ fn a_node_has_the_clients_of_one_that_all_lost() {
 }
 
 #[test]
-fn one_that_is_known_by_hearsay_is_given_up_like_any_other() {
+fn a_member_known_only_by_gossip_is_down_after_the_usual_timeout() {
     let (mut nodes, _) = served();
     start_without(&mut nodes, &[1]);
     until_served(&mut nodes);
     assert!(nodes.owned(1).iter().any(|state| state.id.client == "c1".into()));
     nodes.pass(ALONE_MILLIS - 5_000);
     assert_eq!(nodes.cluster(0).peers[0].state, MemberState::Suspect);
-    // Longer than what counts as recent.
+    // Wait until `ALONE_MILLIS` is over.
     nodes.pass(12_000);
     assert_eq!(nodes.cluster(0).peers[0].state, MemberState::Down);
 }
 
 #[test]
-fn what_is_told_comes_before_the_word_that_it_was() {
+fn a_relay_is_reported_complete_only_after_all_its_states() {
     let mut nodes = Nodes::start(3);
     nodes.unchecked = true;
-    // More than may be on their way.
+    // More states than may be in flight at once.
     let many = limits::SYNCS_IN_FLIGHT * limits::SYNC_STATES + 500;
     for client in 0..many {
         nodes.publish(1, &format!("c{client}"), "s", client as u16);
@@ -152,12 +152,12 @@ fn what_is_told_comes_before_the_word_that_it_was() {
 }
 
 #[test]
-fn who_asks_is_told_again_after_its_stream_ended() {
+fn a_relay_is_repeated_after_its_stream_ends() {
     let (mut nodes, all) = served();
     nodes.lost = |message| matches!(message, Message::Sync { .. });
     start_without(&mut nodes, &[1]);
     nodes.pass(100);
-    // What was on its way is gone with the stream.
+    // The messages in flight are lost with the stream.
     nodes.links[2][0] = false;
     nodes.miss(2, 0, false);
     nodes.lost = |_| false;
@@ -166,7 +166,7 @@ fn who_asks_is_told_again_after_its_stream_ended() {
 }
 
 #[test]
-fn a_node_that_is_cut_off_does_not_serve_what_little_it_has() {
+fn a_cut_off_node_does_not_serve_before_the_loading_limit() {
     let (mut nodes, _) = served();
     start_without(&mut nodes, &[1, 2]);
     for _ in 0..10 {
@@ -187,7 +187,7 @@ fn a_node_that_is_cut_off_does_not_serve_what_little_it_has() {
 }
 
 #[test]
-fn who_hears_nothing_waits_for_one_that_may_be_alive() {
+fn a_starting_node_waits_for_silent_members_unless_they_refuse_connections() {
     for (vacant, phase) in [([true, true], Phase::Serving), ([true, false], Phase::Loading)] {
         let (mut nodes, _) = served();
         (0..3).for_each(|index| nodes.kill(index));
@@ -203,10 +203,10 @@ fn who_hears_nothing_waits_for_one_that_may_be_alive() {
 }
 
 #[test]
-fn two_that_start_together_serve_soon_when_nobody_is_at_the_third() {
+fn two_starting_nodes_serve_soon_if_the_third_refuses_connections() {
     for vacant in [true, false] {
         let (mut nodes, _) = served();
-        (0..3).for_each(|index| nodes.keep(index));
+        (0..3).for_each(|index| nodes.save_journal(index));
         let kept = nodes.kept[0].1.len() + nodes.kept[1].1.len();
         (0..3).for_each(|index| nodes.kill(index));
         nodes.run(0);
@@ -221,7 +221,7 @@ fn two_that_start_together_serve_soon_when_nobody_is_at_the_third() {
 }
 
 #[test]
-fn one_that_is_reached_after_all_tells_by_itself() {
+fn a_member_that_becomes_reachable_needs_no_relay() {
     let (mut nodes, all) = served();
     nodes.lost = |message| matches!(message, Message::Sync { .. });
     start_without(&mut nodes, &[1]);
@@ -237,7 +237,7 @@ fn one_that_is_reached_after_all_tells_by_itself() {
 }
 
 #[test]
-fn a_pause_does_not_count_towards_the_limit() {
+fn a_pause_does_not_count_towards_the_loading_limit() {
     let (mut nodes, _) = served();
     start_without(&mut nodes, &[1, 2]);
     nodes.pass(5_000);

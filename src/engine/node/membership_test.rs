@@ -1,4 +1,4 @@
-//! What becomes of a node and its clients while the list of members changes.
+//! A node and its clients while members are added and removed.
 
 use roster_model::{Attributes, ClientId, CloseReason, NodeId, PublicationId, PublicationState, Published, limits};
 use roster_wire::peer::{Heartbeat, MemberState, Message, Phase};
@@ -13,7 +13,7 @@ fn list(members: &[usize]) -> Input {
     Input::Membership { members: members.iter().copied().map(address).collect() }
 }
 
-/// Lets the node with this index run on its own for `millis`: nobody answers. Says whether it came to serve.
+/// Polls only the node with this index for `millis`, and drops its messages. Returns whether it finished loading.
 fn pass_alone(nodes: &mut Nodes, index: usize, millis: Millis) -> bool {
     let mut loaded = false;
     for _ in 0..millis / 10 {
@@ -26,9 +26,9 @@ fn pass_alone(nodes: &mut Nodes, index: usize, millis: Millis) -> bool {
 }
 
 #[test]
-fn a_node_that_gets_a_member_serves_on_and_tells_it_everything() {
+fn a_node_keeps_serving_while_it_sends_all_publications_to_a_new_member() {
     let mut nodes = Nodes::start(2);
-    nodes.tell_all(&[0]);
+    nodes.set_members(&[0]);
     nodes.kill(1);
     nodes.kill(0);
     nodes.run(0);
@@ -36,7 +36,7 @@ fn a_node_that_gets_a_member_serves_on_and_tells_it_everything() {
     nodes.register_beating(2..5);
     nodes.pass(2_000);
     assert_eq!(nodes.cluster(0).phase, Phase::Serving);
-    nodes.tell_all(&[0, 1]);
+    nodes.set_members(&[0, 1]);
     nodes.run(1);
     assert_eq!((nodes.cluster(0).phase, nodes.cluster(1).phase), (Phase::Serving, Phase::Loading));
     nodes.pass(500);
@@ -53,9 +53,9 @@ fn the_clients_of_a_member_that_is_removed_stay_for_their_lease_and_no_longer() 
     nodes.publish(1, "b", "s", 2);
     nodes.register_beating(3..30);
     nodes.pass(1_000);
-    nodes.tell_all(&[1, 2]);
+    nodes.set_members(&[1, 2]);
     assert_eq!(nodes.cluster(1).peers.len(), 1);
-    // Those known by their addresses have an owner again and beat there; they would end by silence.
+    // The HTTP clients send heartbeats to their new owners, because they would otherwise expire.
     for _ in 0..7 {
         nodes.pass(4_900);
         for port in 3..30 {
@@ -73,12 +73,12 @@ fn the_clients_of_a_member_that_is_removed_stay_for_their_lease_and_no_longer() 
 }
 
 #[test]
-fn a_member_that_was_removed_is_not_heard() {
+fn messages_of_a_removed_member_are_ignored() {
     let mut nodes = Nodes::start(2);
     nodes.publish(1, "b", "s", 1);
     nodes.pass(1_000);
     let (from, state) = (nodes.cluster(1).this, nodes.owned(1).remove(0));
-    nodes.tell(0, &[]);
+    nodes.set_peers(0, &[]);
     let id = PublicationId { client: "c".into(), ..state.id };
     let state = Arc::new(PublicationState { id, ..state });
     let heartbeat = Heartbeat {
@@ -110,16 +110,16 @@ fn a_member_that_is_added_again_in_the_same_incarnation_has_its_clients_back() {
         nodes.publish(1, "b", "s", 2);
         nodes.register_beating(3..9);
         nodes.pass(6_000);
-        // One of the members knows, and then all do; the removed one goes on as if nothing was.
-        nodes.tell(1, &[2]);
+        // The members learn of the removal one after the other. The removed node does not, and continues to serve.
+        nodes.set_peers(1, &[2]);
         nodes.pass(100);
-        nodes.tell(2, &[1]);
+        nodes.set_peers(2, &[1]);
         nodes.publish(0, "c", "s", 10);
         nodes.handle(1, Input::Disconnect("b".into(), CloseReason::TransportEnded));
         nodes.publish(1, "d", "s", 11);
         nodes.pass(away);
-        nodes.tell(1, &[0, 2]);
-        nodes.tell(2, &[1, 0]);
+        nodes.set_peers(1, &[0, 2]);
+        nodes.set_peers(2, &[1, 0]);
         nodes.pass(limits::VERIFY_MILLIS + 3_000);
         let counts = nodes.counts("s");
         assert!(counts.iter().all(|count| *count == counts[0] && *count >= 3), "{away}: {counts:?}");
@@ -128,14 +128,14 @@ fn a_member_that_is_added_again_in_the_same_incarnation_has_its_clients_back() {
 }
 
 #[test]
-fn an_answer_to_what_a_member_was_told_before_it_was_removed_is_none_to_what_it_is_told_now() {
+fn an_ack_from_before_the_removal_of_a_member_does_not_count_after_its_return() {
     let mut nodes = Nodes::start(2);
     nodes.publish(0, "a", "s", 1);
     nodes.pass(6_000);
     let from = nodes.cluster(1).this;
-    nodes.tell_all(&[0]);
+    nodes.set_members(&[0]);
     nodes.lost = |message| matches!(message, Message::Sync { .. });
-    nodes.tell_all(&[0, 1]);
+    nodes.set_members(&[0, 1]);
     nodes.pass(100);
     let behind = |nodes: &Nodes| nodes.nodes[0].as_ref().expect("runs").member_details(nodes.tick)[0].behind;
     assert_eq!(behind(&nodes), 1);
@@ -162,11 +162,11 @@ fn the_same_list_again_changes_nothing() {
 }
 
 #[test]
-fn members_behind_one_that_is_removed_are_themselves() {
+fn removing_a_member_does_not_mix_up_the_later_ones_in_the_list() {
     let mut nodes = Nodes::start(4);
     (0..4).for_each(|index| nodes.publish(index, &format!("c{index}"), "s", index as u16 + 1));
     nodes.pass(1_000);
-    nodes.tell_all(&[0, 2, 3]);
+    nodes.set_members(&[0, 2, 3]);
     nodes.publish(3, "d", "s", 9);
     nodes.kill(2);
     nodes.pass(8_000);
@@ -175,13 +175,13 @@ fn members_behind_one_that_is_removed_are_themselves() {
     assert_eq!(states, [("n2:8848", MemberState::Down), ("n3:8848", MemberState::Up)]);
     nodes.pass(40_000);
     assert_eq!([nodes.count(0, "s"), nodes.count(3, "s")], [3, 3], "of the first and the last");
-    nodes.tell_all(&[0, 3, 1]);
+    nodes.set_members(&[0, 3, 1]);
     nodes.pass(8_000);
     assert_eq!([nodes.count(0, "s"), nodes.count(1, "s"), nodes.count(3, "s")], [4, 4, 4]);
 }
 
 #[test]
-fn the_majority_is_of_the_members_of_now() {
+fn the_majority_is_counted_among_the_current_members() {
     let mut nodes = Nodes::start(3);
     nodes.publish(1, "b", "s", 1);
     nodes.publish(2, "c", "s", 2);
@@ -192,12 +192,12 @@ fn the_majority_is_of_the_members_of_now() {
     nodes.pass(10_000);
     let states = |nodes: &Nodes| nodes.cluster(0).peers.iter().map(|peer| peer.state).collect::<Vec<_>>();
     assert_eq!(states(&nodes), [MemberState::Suspect; 2], "one of three is no majority");
-    nodes.tell(0, &[2]);
+    nodes.set_peers(0, &[2]);
     assert_eq!(states(&nodes), [MemberState::Suspect], "nor is one of two");
-    nodes.tell(0, &[]);
+    nodes.set_peers(0, &[]);
     nodes.pass(40_000);
     assert_eq!(nodes.count(0, "s"), 0, "their leases are over");
-    nodes.tell_all(&[0, 1, 2]);
+    nodes.set_members(&[0, 1, 2]);
     nodes.run(1);
     nodes.run(2);
     nodes.pass(2_000);
@@ -218,24 +218,24 @@ fn the_removal_of_a_member_can_be_what_confirms_a_death() {
         nodes.cluster(0).peers.iter().find(|peer| peer.listed_address == address(2)).map(|one| one.state)
     };
     assert_eq!(state(&nodes), Some(MemberState::Suspect), "two of four");
-    nodes.tell(0, &[1, 2]);
+    nodes.set_peers(0, &[1, 2]);
     assert_eq!(state(&nodes), Some(MemberState::Down), "two of three");
 }
 
 #[test]
-fn a_node_that_loads_waits_for_the_members_of_now() {
+fn a_loading_node_waits_for_the_current_members() {
     let mut nodes = Nodes::start(3);
     nodes.publish(1, "b", "s", 1);
     nodes.pass(1_000);
     nodes.kill(0);
     nodes.kill(2);
-    nodes.tell(0, &[1]);
-    nodes.tell(1, &[0]);
+    nodes.set_peers(0, &[1]);
+    nodes.set_peers(1, &[0]);
     nodes.lost = |message| matches!(message, Message::Digest(_));
     nodes.run(0);
     nodes.pass(5_000);
     assert_eq!(nodes.cluster(0).phase, Phase::Loading, "it was told, and does not know that this is all");
-    nodes.tell(0, &[1, 2]);
+    nodes.set_peers(0, &[1, 2]);
     nodes.pass(1_000);
     nodes.handle(0, Input::Unlinked { address: address(2), vacant: true });
     nodes.lost = |_| false;
@@ -248,31 +248,31 @@ fn a_node_that_loads_waits_for_the_members_of_now() {
 }
 
 #[test]
-fn the_removal_of_all_whom_a_node_waits_for_ends_its_loading() {
+fn loading_ends_when_all_awaited_members_are_removed() {
     let mut nodes = Nodes::start(3);
     (0..3).for_each(|index| nodes.kill(index));
     nodes.run(0);
     assert!(!pass_alone(&mut nodes, 0, 5_000));
-    nodes.tell(0, &[2]);
+    nodes.set_peers(0, &[2]);
     assert!(!pass_alone(&mut nodes, 0, 5_000), "one is left");
-    nodes.tell(0, &[]);
+    nodes.set_peers(0, &[]);
     assert!(pass_alone(&mut nodes, 0, 10), "at once");
-    nodes.tell(0, &[1, 2]);
+    nodes.set_peers(0, &[1, 2]);
     assert!(!pass_alone(&mut nodes, 0, 60_000), "it does not load again");
     assert_eq!(nodes.cluster(0).phase, Phase::Serving);
 }
 
 #[test]
-fn a_node_that_leaves_tells_also_whom_it_got_meanwhile() {
+fn a_leaving_node_also_informs_members_that_were_added_meanwhile() {
     let mut nodes = Nodes::start(3);
-    nodes.tell_all(&[0, 1]);
+    nodes.set_members(&[0, 1]);
     nodes.publish(0, "a", "s", 1);
     nodes.pass(1_000);
     nodes.lost = |message| matches!(message, Message::LeaveTaken);
     nodes.handle(0, Input::Leave);
     nodes.pass(600);
     nodes.lost = |_| false;
-    nodes.tell_all(&[0, 1, 2]);
+    nodes.set_members(&[0, 1, 2]);
     nodes.pass(1_500);
     for index in [1, 2] {
         let left =
@@ -282,7 +282,7 @@ fn a_node_that_leaves_tells_also_whom_it_got_meanwhile() {
 }
 
 #[test]
-fn a_lease_that_begins_when_a_node_wakes_is_no_longer_for_its_sleep() {
+fn a_lease_that_begins_after_a_pause_is_not_extended_by_the_pause() {
     for leaves in [false, true] {
         let mut nodes = Nodes::start(3);
         nodes.publish(1, "b", "s", 1);
@@ -291,7 +291,7 @@ fn a_lease_that_begins_when_a_node_wakes_is_no_longer_for_its_sleep() {
         nodes.kill(1);
         nodes.tick = nodes.tick + 60_000;
         if leaves {
-            // It lay there unread.
+            // This heartbeat waited in the socket during the pause.
             let (phase, receiver_state) = (Phase::Leaving, MemberState::Up);
             let heartbeat = Heartbeat {
                 time: 0,
@@ -307,7 +307,7 @@ fn a_lease_that_begins_when_a_node_wakes_is_no_longer_for_its_sleep() {
             };
             nodes.handle(0, Input::Peer { address: address(1), from, message: Message::Heartbeat(heartbeat) });
         } else {
-            nodes.tell(0, &[2]);
+            nodes.set_peers(0, &[2]);
         }
         nodes.pass(34_000);
         assert_eq!(nodes.count(0, "s"), 1, "leaves: {leaves}");
@@ -317,7 +317,7 @@ fn a_lease_that_begins_when_a_node_wakes_is_no_longer_for_its_sleep() {
 }
 
 #[test]
-fn who_was_a_member_does_not_bring_back_what_ended_while_it_was_none() {
+fn a_returning_member_does_not_restore_publications_removed_in_its_absence() {
     let mut nodes = Nodes::start(2);
     for port in 1..20 {
         let client = ClientId::address("10.0.0.1", port);
@@ -325,25 +325,25 @@ fn who_was_a_member_does_not_bring_back_what_ended_while_it_was_none() {
     }
     nodes.pass(1_000);
     assert_eq!(nodes.counts("s"), [19, 19]);
-    nodes.tell(0, &[]);
+    nodes.set_peers(0, &[]);
     for port in 1..20 {
         nodes.handle(0, Input::write(ClientId::address("10.0.0.1", port), key("s"), WriteOperation::Deregister));
     }
     nodes.pass(1_000);
-    nodes.tell(0, &[1]);
+    nodes.set_peers(0, &[1]);
     nodes.pass(10_000);
     assert_eq!(nodes.counts("s"), [0, 0]);
 }
 
 #[test]
-fn a_stranger_does_not_become_a_member_by_the_address_it_says() {
+fn membership_follows_the_listed_address_and_not_the_announced_one() {
     let mut nodes = Nodes::start(2);
-    nodes.tell(0, &[]);
+    nodes.set_peers(0, &[]);
     let peer = nodes.cluster(1).this;
     nodes.handle(0, Input::Linked { address: "elsewhere:8848".into(), peer });
     assert!(nodes.cluster(0).peers.is_empty());
-    nodes.tell(0, &[1]);
-    // It says another address than the one that it is a member under.
+    nodes.set_peers(0, &[1]);
+    // The member announces an address that differs from its entry in the member list.
     nodes.handle(0, Input::Linked { address: address(1), peer });
     let message = Message::SyncTaken { number: 1 };
     nodes.handle(0, Input::Peer { address: "elsewhere:8848".into(), from: peer, message });
@@ -353,6 +353,6 @@ fn a_stranger_does_not_become_a_member_by_the_address_it_says() {
     nodes.handle(0, Input::Connect("x".into(), Attributes::default()));
     let Published::One(instance) = one(1) else { panic!("one") };
     nodes.handle(0, Input::write("x".into(), key("s"), WriteOperation::Register(Published::One(instance))));
-    nodes.tell(0, &[]);
+    nodes.set_peers(0, &[]);
     assert!(nodes.cluster(0).peers.is_empty(), "removed under the address it was told under");
 }

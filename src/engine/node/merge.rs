@@ -48,7 +48,9 @@ impl Node {
         }
         let age = self.time(now).saturating_sub(state.version.heard.millis());
         let owner = self.members.all.iter().find(|member| member.peer.incarnation == Some(state.owner));
-        owner.and_then(|owner| owner.has_all).is_some_and(|at| age > now.tick.since(at) + limits::TOMBSTONE_MILLIS)
+        owner
+            .and_then(|owner| owner.replicas_verified)
+            .is_some_and(|at| age > now.tick.since(at) + limits::TOMBSTONE_MILLIS)
     }
 
     /// Exception 2: keeps the local state of an HTTP client against a newer version, if this node has received a later

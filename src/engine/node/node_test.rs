@@ -1,4 +1,5 @@
-//! Promises that need registry and engine together: stamps, restarts, storms, refusals, forgotten services.
+//! Rules that need the registry and the push engine together: timestamps, restarts, bursts, refusals and removed
+//! services.
 
 use std::collections::VecDeque;
 
@@ -35,7 +36,8 @@ impl Scene {
         Self::restarted(settings, 0, EPOCH)
     }
 
-    /// A node whose earlier run left `stored`, started at `wall`, with ten seconds of room for stamps.
+    /// A node that starts at the time `wall`, with the clock ceiling `stored` from its previous run. Its new ceiling is
+    /// ten seconds ahead.
     fn restarted(settings: NodeSettings, stored: Millis, wall: Millis) -> Self {
         let mut scene = Self {
             node: Node::new(settings, Membership::alone(NodeId(1), "n1:8848"), Now { tick: Tick(0), wall }, stored),
@@ -196,7 +198,7 @@ fn a_reader_never_sees_an_older_stamp_nor_two_lists_under_one() {
 }
 
 #[test]
-fn a_forgotten_service_does_not_take_its_stamps_along() {
+fn timestamps_keep_growing_after_a_service_was_forgotten() {
     let mut scene = Scene::new(SETTINGS);
     let mut shown = ReaderHistory::default();
     for port in 1..6 {
@@ -340,7 +342,7 @@ fn clients_known_by_address_come_and_go_with_what_they_publish() {
     assert_eq!(scene.node.stats().size.clients, 0);
 }
 
-/// What a storm cost and how long its first and last changes took to be pushed.
+/// The cost of a burst of registrations, and the delays until its first and last changes were pushed.
 #[derive(Debug, Default)]
 struct Cost {
     bytes: usize,
@@ -401,7 +403,7 @@ fn storm(settings: NodeSettings, spread: Millis, subscribers: u64) -> Cost {
 }
 
 #[test]
-fn a_storm_costs_no_more_than_under_a_fixed_window() {
+fn a_burst_of_registrations_costs_no_more_than_with_a_fixed_push_window() {
     for (spread, subscribers) in [(0, 50), (50, 50), (200, 50), (1_000, 50), (5_000, 20), (20_000, 10)] {
         let (ours, fixed) = (storm(SETTINGS, spread, subscribers), storm(FIXED, spread, subscribers));
         let both = format!("{spread} ms, {subscribers} subscribers: {ours:?} against {fixed:?}");
@@ -418,7 +420,7 @@ fn switch(name: &str, value: impl Into<serde_json::Value>) -> Switch {
 }
 
 #[test]
-fn pushes_wait_while_they_are_switched_off_and_lists_do_not() {
+fn switching_pushes_off_delays_them_but_not_queries() {
     let mut scene = Scene::new(SETTINGS);
     scene.subscribe("s", "a");
     scene.pass(1_000);
@@ -446,7 +448,7 @@ fn lists_say_how_long_they_may_be_used() {
 }
 
 #[test]
-fn a_client_was_changed_at_a_time_of_the_wall() {
+fn the_last_change_of_a_client_is_reported_in_wall_clock_time() {
     let mut scene = Scene::new(SETTINGS);
     scene.register("a", "s", &[1]);
     let changed = scene.wall;

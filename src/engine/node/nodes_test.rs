@@ -1,4 +1,4 @@
-//! A few nodes that hear each other at once, for tests.
+//! A test cluster whose messages arrive without delay.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,34 +17,34 @@ pub(super) const SETTINGS: NodeSettings = NodeSettings::DEFAULT;
 pub(super) const LEASE: Millis = SETTINGS.leases.node.of(roster_model::Sdk::Other);
 pub(super) const EPOCH: Millis = 1_700_000_000_000;
 
-/// What is on disk, by number.
+/// The entries of a journal, by record number.
 type Entries = BTreeMap<u32, PublicationState>;
 
-/// Nodes that run, each with the streams it has opened.
+/// The nodes of the cluster, and the streams that each has opened.
 pub(super) struct Nodes {
     pub(super) nodes: Vec<Option<Node>>,
     pub(super) links: Vec<Vec<bool>>,
-    /// The nodes, by index.
+    /// The id of each node.
     ids: Vec<NodeId>,
-    /// The other members as each node was told.
+    /// The member list of each node, without the node itself.
     lists: Vec<Vec<usize>>,
     pub(super) tick: Tick,
-    /// Messages so far.
+    /// The number of messages sent so far.
     pub(super) said: usize,
     pub(super) settings: NodeSettings,
-    /// What each node kept of its earlier life, and when.
+    /// The journal that each node reads at its next start, with the time at which it was saved.
     pub(super) kept: Vec<(JournalTime, Vec<PublicationState>)>,
-    /// The file of entries of each node that runs.
+    /// The journal file of each running node.
     files: Vec<Entries>,
     /// Which messages are lost.
     pub(super) lost: fn(&Message) -> bool,
-    /// Who does not reach whom, either way.
+    /// The pairs of nodes that cannot reach each other in either direction.
     cuts: BTreeSet<(usize, usize)>,
-    /// The health checks that nodes gave out: when, which node, and the port.
+    /// The probes that nodes have started: the time, the node and the port.
     pub(super) probes: Vec<(Tick, usize, u16)>,
-    /// What checks of these ports find. All others work.
+    /// The results of probes of these ports. Probes of all other ports succeed.
     pub(super) broken: BTreeMap<u16, ProbeResult>,
-    /// Whether nodes are not looked at after each step, for very many clients.
+    /// Whether to skip the check of invariants after each step, which is too slow with very many clients.
     pub(super) unchecked: bool,
 }
 
@@ -106,14 +106,14 @@ impl Nodes {
         self.ids.iter().position(|id| *id == node).expect("one of them")
     }
 
-    /// Whatever the node with this index kept is gone, and which one it was.
-    pub(super) fn empty(&mut self, index: usize) {
+    /// Deletes the journal of a node and gives it a new id, as after the loss of its disk.
+    pub(super) fn wipe_disk(&mut self, index: usize) {
         self.kept[index] = Default::default();
         self.ids[index].0 += 1_000;
     }
 
-    /// Tells a node that these are the other members; streams to and from those that are none any more end.
-    pub(super) fn tell(&mut self, index: usize, others: &[usize]) {
+    /// Gives a node a new list of other members. Its streams to and from former members end.
+    pub(super) fn set_peers(&mut self, index: usize, others: &[usize]) {
         self.lists[index] = others.to_vec();
         let members: Vec<CompactString> = others.iter().copied().map(address).collect();
         if self.nodes[index].is_none() {
@@ -128,15 +128,15 @@ impl Nodes {
         }
     }
 
-    /// Tells all these nodes that they are the members, and all others that they are alone.
-    pub(super) fn tell_all(&mut self, members: &[usize]) {
+    /// Makes these nodes the members of the cluster, and tells all other nodes that they are alone.
+    pub(super) fn set_members(&mut self, members: &[usize]) {
         for index in 0..self.nodes.len() {
             let others: Vec<usize> = members.iter().copied().filter(|other| *other != index).collect();
-            self.tell(index, if members.contains(&index) { &others } else { &[] });
+            self.set_peers(index, if members.contains(&index) { &others } else { &[] });
         }
     }
 
-    /// From now on two nodes do not reach each other; what they try comes to nothing.
+    /// Cuts the network between two nodes, so that their attempts to connect fail.
     pub(super) fn cut(&mut self, one: usize, other: usize) {
         self.cuts.extend([(one, other), (other, one)]);
         for (from, to) in [(one, other), (other, one)] {
@@ -149,7 +149,7 @@ impl Nodes {
         self.cuts.clear();
     }
 
-    /// A node tries to reach another, and does not.
+    /// Reports to a node that its attempt to connect to another one has failed.
     pub(super) fn miss(&mut self, from: usize, to: usize, vacant: bool) {
         if self.nodes[from].is_some() {
             self.handle(from, Input::Unlinked { address: address(to), vacant });
@@ -181,20 +181,21 @@ impl Nodes {
     }
 
     pub(super) fn connect(&mut self) {
-        let lives: Vec<_> = self.nodes.iter().map(|node| node.as_ref().map(|node| node.cluster().this)).collect();
-        for from in 0..lives.len() {
-            for (to, life) in lives.iter().enumerate() {
-                let Some(peer) = *life else { continue };
+        let incarnations: Vec<_> =
+            self.nodes.iter().map(|node| node.as_ref().map(|node| node.cluster().this)).collect();
+        for from in 0..incarnations.len() {
+            for (to, incarnation) in incarnations.iter().enumerate() {
+                let Some(peer) = *incarnation else { continue };
                 let known = self.lists[from].contains(&to) && self.lists[to].contains(&from);
                 let known = known && !self.cuts.contains(&(from, to));
-                if known && lives[from].is_some() && !std::mem::replace(&mut self.links[from][to], true) {
+                if known && incarnations[from].is_some() && !std::mem::replace(&mut self.links[from][to], true) {
                     self.handle(from, Input::Linked { address: address(to), peer });
                 }
             }
         }
     }
 
-    /// Lets `millis` pass; whatever is said is heard at once.
+    /// Advances time by `millis`. Messages are delivered at once.
     pub(super) fn pass(&mut self, millis: Millis) {
         let end = self.tick + millis;
         while self.tick < end {
@@ -248,15 +249,15 @@ impl Nodes {
         self.nodes[index].as_ref().expect("runs").seen(now, &key(service)).count
     }
 
-    /// What a node owns.
+    /// The states of the publications that a node owns.
     pub(super) fn owned(&mut self, index: usize) -> Vec<PublicationState> {
         let this = self.cluster(index).this.node;
-        let mut states = self.what_to_keep(index);
+        let mut states = self.journal_states(index);
         states.retain(|state| state.owner.node == this);
         states
     }
 
-    fn what_to_keep(&mut self, index: usize) -> Vec<PublicationState> {
+    fn journal_states(&mut self, index: usize) -> Vec<PublicationState> {
         let changed = std::mem::take(&mut self.files[index]);
         let changed = self.write(index, false, changed);
         let all = self.write(index, true, BTreeMap::new());
@@ -265,7 +266,7 @@ impl Nodes {
         all.into_values().collect()
     }
 
-    /// A file of entries with what the node with this index says.
+    /// Applies the journal batches of a node to `file`, and returns the result.
     fn write(&mut self, index: usize, mut all: bool, mut file: Entries) -> Entries {
         loop {
             let Reply::JournalBatch(some) = self.handle(index, Input::ReadJournal { all }) else { panic!("entries") };
@@ -280,18 +281,18 @@ impl Nodes {
         }
     }
 
-    pub(super) fn keep(&mut self, index: usize) {
+    pub(super) fn save_journal(&mut self, index: usize) {
         self.kept[index] = (
             JournalTime {
                 hybrid: self.now().wall,
                 leases: self.tick.0,
                 steady: self.nodes[index].as_ref().expect("runs").steady_time(self.tick),
             },
-            self.what_to_keep(index),
+            self.journal_states(index),
         );
     }
 
-    /// The story of what happened since the last call.
+    /// The timeline of the events since the last call.
     pub(super) fn story(&mut self) -> Timeline {
         let witness = |node: &mut Node| {
             let (mut entries, mut events) = (Vec::new(), Vec::new());
@@ -311,7 +312,7 @@ impl Nodes {
         self.nodes.iter().flatten().map(|node| of(&node.stats().distro)).sum()
     }
 
-    /// Registers these ports by instances that beat, each at the node that is responsible for its client.
+    /// Registers an instance with heartbeats for each port, at the node that is responsible for its client.
     pub(super) fn register_beating(&mut self, ports: std::ops::Range<u16>) {
         for port in ports {
             let client = ClientId::address("10.0.0.1", port);

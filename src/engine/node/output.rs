@@ -61,7 +61,7 @@ pub struct MemberDetail {
     /// When a digest of this node last matched at the member.
     pub verified: Option<Millis>,
     /// When a digest of the member last matched at this node.
-    pub has_all: Option<Millis>,
+    pub replicas_verified: Option<Millis>,
 }
 
 /// The answer to a heartbeat.

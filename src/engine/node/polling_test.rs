@@ -1,4 +1,4 @@
-//! The life of subscriptions by polling: each promise, and random histories against a model that knows only the last poll.
+//! Subscriptions by polling: each rule, and random histories against a model that stores only the last poll.
 
 use std::{
     collections::BTreeMap,
@@ -56,7 +56,7 @@ impl Scene {
         matches!(reply, Reply::Acked(Some(_)))
     }
 
-    /// Lets time pass up to `at`, polled whenever the node asks for it. Returns what left, and when.
+    /// Advances to `at`, and polls the node at each deadline. Returns the pushes with their times.
     fn until(&mut self, at: Millis) -> Vec<(Millis, Push)> {
         let mut left = Vec::new();
         while let Some(due) = self.node.next_deadline().filter(|due| *due <= Tick(at)) {
@@ -181,7 +181,7 @@ fn another_filter_takes_the_place_of_the_old_one_without_a_push() {
 }
 
 #[test]
-fn healthy_ones_only_is_for_the_answer() {
+fn healthy_only_filters_the_answer_but_not_the_pushes() {
     let mut scene = Scene::new();
     scene.register("s", Instance { healthy: false, ..instance(1, "c1") });
     let poll = Poll { healthy_only: true, ..poll(A.into(), "s") };
@@ -193,7 +193,7 @@ fn healthy_ones_only_is_for_the_answer() {
 }
 
 #[test]
-fn polls_leave_an_unanswered_push_its_resend_and_no_more() {
+fn polls_cause_no_extra_resends_of_an_unanswered_push() {
     let mut scene = Scene::new();
     scene.answering = false;
     let mut left = Vec::new();
@@ -227,7 +227,7 @@ fn an_ack_counts_only_from_where_the_push_went() {
 }
 
 #[test]
-fn addresses_of_both_kinds_subscribe() {
+fn ipv4_and_ipv6_clients_can_subscribe() {
     let mut scene = Scene::new();
     for from in ["10.0.0.1:1", "[2001:db8::1]:1"] {
         scene.handle(Input::Poll(poll(from.parse().expect("an address"), "s")));
@@ -254,7 +254,7 @@ fn step() -> impl Strategy<Value = Step> {
 
 proptest! {
     #[test]
-    fn subscribed_is_who_polled_lately_and_nobody_else_is_pushed(steps in prop::collection::vec(step(), 1..80)) {
+    fn only_clients_that_polled_recently_are_subscribed_and_get_pushes(steps in prop::collection::vec(step(), 1..80)) {
         let mut scene = Scene::new();
         let mut model: BTreeMap<(ClientId, ServiceKey), (Millis, &str)> = BTreeMap::new();
         for step in steps.into_iter().chain([Step::Pass(60_000)]) {

@@ -37,7 +37,7 @@ impl Node {
         let publication = PublicationId { client: publisher.client.id.clone(), service: key };
         let status = HealthStatus { healthy, reason, since, by };
         let reported = InstanceHealth { publication, address: address(instance), status };
-        self.change(now, Cause::Told(by, None), |registry| {
+        self.change(now, Cause::Reported(by, None), |registry| {
             registry.set_health_status((service, client, reported.address.clone()), &reported.status);
         });
         self.status_sync.broadcast(reported.clone());
@@ -57,7 +57,7 @@ impl Node {
 
     /// Applies health statuses of another node. A starting node also keeps them, because their instances may come later.
     pub(super) fn receive_statuses(&mut self, now: Now, from: NodeId, reported: &[InstanceHealth]) {
-        let mut cause = Cause::Told(from, None);
+        let mut cause = Cause::Reported(from, None);
         if self.is_starting() {
             for one in reported {
                 self.status_sync.keep(one.clone());

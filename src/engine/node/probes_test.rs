@@ -27,7 +27,7 @@ fn silent() -> ProbeResult {
 }
 
 impl Nodes {
-    /// All nodes agree on a change.
+    /// Applies a committed change on all nodes.
     fn agree(&mut self, change: &CommittedChange) {
         let running: Vec<usize> = (0..self.nodes.len()).filter(|index| self.nodes[*index].is_some()).collect();
         running.into_iter().for_each(|index| drop(self.handle(index, Input::Committed(vec![change.clone()]))));
@@ -142,7 +142,7 @@ fn a_starting_node_serves_only_when_it_has_all_statuses() {
 }
 
 #[test]
-fn a_cluster_sets_its_own_pace() {
+fn a_cluster_of_a_service_sets_its_own_probe_interval_and_thresholds() {
     let mut nodes = Nodes::start(1);
     nodes.register_persistent(1..2);
     let pace = ProbePace { interval: Some(1_000), failures: Some(2), recoveries: Some(1), timeout: None };
@@ -178,7 +178,7 @@ fn nothing_is_checked_while_the_checks_are_off() {
     nodes.agree(&switch(true));
     nodes.pass(FIRST);
     assert_eq!(nodes.unhealthy(0, "db"), [1]);
-    // From now on people set the health.
+    // From now on only operators set the health.
     nodes.set_check(ClusterMetadata { checker: HealthChecker::None, ..ClusterMetadata::default() });
     assert_eq!(nodes.unhealthy(0, "db"), [0; 0]);
 }
@@ -292,7 +292,7 @@ fn a_restarted_node_learns_the_health_before_it_serves() {
 }
 
 #[test]
-fn a_node_that_did_not_run_judges_nobody() {
+fn a_paused_node_drops_overdue_probes_and_their_results() {
     let mut nodes = Nodes::start(1);
     nodes.register_persistent(1..101);
     nodes.pass(FIRST);
@@ -322,7 +322,7 @@ fn a_node_that_is_cut_off_leaves_the_checks_to_the_others() {
     nodes.cut(0, 2);
     nodes.pass(3_000);
     nodes.probes.clear();
-    // All that the node would reach is broken for it.
+    // All probes of the cut-off node would fail.
     nodes.pass(20_000);
     assert!(nodes.probes.iter().all(|(_, by, _)| *by != 0));
     let probed: BTreeSet<u16> = nodes.probes.iter().map(|(_, _, port)| *port).collect();

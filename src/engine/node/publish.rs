@@ -90,6 +90,9 @@ impl Node {
 
     /// Registers the client's instances, replacing its previous ones. A `beating` registration expires without heartbeats. Any
     /// other one ends when the client disconnects or deregisters it.
+    ///
+    /// A batch also ends the leased publications of the program's previous connection that share an address with it.
+    /// SDKs deregister a part of a batch by registering the rest, and the old batch would keep that part listed.
     pub(super) fn register(
         &mut self,
         now: Now,

@@ -32,7 +32,7 @@ fn deliver_heartbeat(nodes: &mut Nodes, change: impl FnOnce(&mut Heartbeat)) {
 fn restarted_with_journal(change: impl FnOnce(&mut Nodes)) -> Nodes {
     let mut nodes = Nodes::start(3);
     nodes.publish(OWNER, "client", "s", 80);
-    nodes.keep(OWNER);
+    nodes.save_journal(OWNER);
     nodes.kill(OWNER);
     nodes.pass(500);
     change(&mut nodes);
@@ -103,7 +103,7 @@ fn a_journal_renews_a_lease_that_began_during_a_partition() {
     nodes.cut(OWNER, REPLICA);
     nodes.cut(OWNER, THIRD);
     nodes.pass(LEASE - 5_000);
-    nodes.keep(OWNER);
+    nodes.save_journal(OWNER);
     nodes.kill(OWNER);
     nodes.mend();
     nodes.run(OWNER);
@@ -114,8 +114,8 @@ fn a_journal_renews_a_lease_that_began_during_a_partition() {
 #[test]
 fn a_serving_node_asks_others_for_a_member_that_it_has_never_reached() {
     let mut nodes = Nodes::start(3);
-    nodes.tell(0, &[1]);
-    nodes.tell(0, &[1, 2]);
+    nodes.set_peers(0, &[1]);
+    nodes.set_peers(0, &[1, 2]);
     nodes.cut(0, 2);
     nodes.pass(2_000);
     assert!(nodes.cluster(0).peer(nodes.cluster(2).this.node).is_some());
@@ -197,7 +197,7 @@ fn a_newer_state_does_not_shorten_a_lease() {
 #[test]
 fn leases_do_not_run_while_no_node_serves() {
     let (mut nodes, _) = replicated();
-    nodes.keep(OWNER);
+    nodes.save_journal(OWNER);
     for index in 0..3 {
         nodes.kill(index);
     }

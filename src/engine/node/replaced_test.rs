@@ -22,7 +22,7 @@ fn deregister(nodes: &mut Nodes, index: usize, client: &str) {
 
 /// Kills a node, which soon starts again with what it has on disk.
 fn restart(nodes: &mut Nodes, index: usize) {
-    nodes.keep(index);
+    nodes.save_journal(index);
     nodes.kill(index);
     nodes.pass(500);
     nodes.run(index);
@@ -62,7 +62,7 @@ fn an_old_copy_does_not_bring_a_replaced_instance_back() {
     let mut nodes = Nodes::start(3);
     register(&mut nodes, 0, "old", one(1));
     nodes.pass(1_000);
-    (0..3).for_each(|index| nodes.keep(index));
+    (0..3).for_each(|index| nodes.save_journal(index));
     nodes.kill(0);
     nodes.kill(2);
     nodes.run(0);
@@ -130,7 +130,7 @@ fn a_node_that_was_cut_off_hears_of_the_new_registration_before_it_removes_the_o
     nodes.cut(1, 0);
     nodes.cut(1, 2);
     nodes.kill(2);
-    nodes.empty(2);
+    nodes.wipe_disk(2);
     nodes.run(2);
     nodes.pass(3_000);
     register(&mut nodes, 0, "new", one(1));

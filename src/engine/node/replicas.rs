@@ -10,6 +10,9 @@ use crate::{
 impl Node {
     /// Applies a state that has won the merge, from another node or from the journal: updates or removes the replica in
     /// the registry, and records its version.
+    ///
+    /// It also stops the local heartbeat timer, because the owner now expects the heartbeats, and corrects local ranks
+    /// that are too low. If a client made the change, it ends the overrides of the removed instances.
     pub(super) fn learn(&mut self, now: Now, state: &PublicationState) {
         let PublicationId { client, service } = &state.id;
         self.correct_ranks(now, state);
@@ -22,7 +25,7 @@ impl Node {
         let cause = if self.loading.is_some() || is_kept {
             Cause::Loaded
         } else {
-            Cause::Told(state.owner.node, state.ended.clone().filter(|_| state.publication.is_none()).map(Box::new))
+            Cause::Reported(state.owner.node, state.ended.clone().filter(|_| state.publication.is_none()).map(Box::new))
         };
         // A change gets a later revision than the time at which it happened, on every node.
         if !self.clock.lock().is_skewed(now, state.version.heard) {
@@ -43,7 +46,7 @@ impl Node {
         };
         self.distro.record_replica(now.tick, state, location, &self.registry, &mut self.members);
         if let Some(before) = overridden {
-            let cause = Cause::Told(state.owner.node, None);
+            let cause = Cause::Reported(state.owner.node, None);
             let at = Some(state.version.time);
             self.change(now, cause, |registry| registry.end_overrides(service, &before, at));
         }

@@ -29,13 +29,13 @@ const MOST: u64 = 20_000;
 struct Counted {
     node: Node,
     now: Now,
-    /// The members that are heard.
+    /// The members that send heartbeats.
     alive: Vec<u128>,
-    /// What happens, and the most steps that one hold took for each.
+    /// The phases of the test, each with the most steps that one hold of the lock took.
     most: Vec<(&'static str, u64)>,
 }
 
-fn life(node: u128) -> Incarnation {
+fn incarnation(node: u128) -> Incarnation {
     Incarnation { node: NodeId(node), since: 1 }
 }
 
@@ -69,11 +69,11 @@ impl Counted {
 
     fn link(&mut self) {
         for node in self.alive.clone() {
-            self.handle(Input::Linked { address: address(node as usize), peer: life(node) });
+            self.handle(Input::Linked { address: address(node as usize), peer: incarnation(node) });
         }
     }
 
-    /// Something else happens from now on.
+    /// Begins the next phase of the test.
     fn begin(&mut self, what: &'static str) {
         self.most.push((what, 0));
     }
@@ -91,10 +91,10 @@ impl Counted {
     }
 
     fn hear(&mut self, node: u128, message: Message) {
-        self.handle(Input::Peer { address: address(node as usize), from: life(node), message });
+        self.handle(Input::Peer { address: address(node as usize), from: incarnation(node), message });
     }
 
-    /// Polls until nothing is due. Members that are alive take what they are told.
+    /// Polls until nothing is due. Living members acknowledge the messages that they get.
     fn poll(&mut self) {
         while self.node.next_deadline().is_some_and(|due| due <= self.now.tick) {
             let mut out = Vec::new();
@@ -107,7 +107,7 @@ impl Counted {
                         self.hear(to.0, Message::SyncTaken { number });
                     }
                     Output::Encode(task) => drop(self.handle(self.node.reader.encode(self.now.tick, task))),
-                    // All that is checked does not work.
+                    // All probes fail.
                     Output::Probe(check) => {
                         let result = ProbeResult::Failed { certain: true, reason: "connect: refused".into() };
                         self.handle(Input::Probed { probe: check.id, result });
@@ -155,7 +155,7 @@ impl Counted {
             Arc::new(PublicationState {
                 id: PublicationId { client, service: Arc::new(service) },
                 version: Version { time: SteadyTime(time.0), heard: time, node: NodeId(owner) },
-                owner: life(owner),
+                owner: incarnation(owner),
                 lease: None,
                 attributes: Attributes::default(),
                 publication: Some(Publication { published: time, rank: SteadyTime(0), beating, content }),
@@ -209,7 +209,7 @@ impl Counted {
         self.handle(Input::write(client, service(number), WriteOperation::Register(content)));
     }
 
-    /// Everything that operators list, and what is written to the disk.
+    /// Reads all lists for operators, and the journal.
     fn list(&mut self) -> Vec<PublicationState> {
         let (mut all, mut kept) = (true, Vec::new());
         while let Reply::JournalBatch(some @ JournalBatch { more: true, .. }) = self.handle(Input::ReadJournal { all })
@@ -246,7 +246,7 @@ impl Counted {
         again(self, 0);
     }
 
-    /// One client publishes for very many services, and goes.
+    /// One client registers for very many services, and disconnects.
     fn come_and_go(&mut self) {
         let client = ClientId::from("many");
         self.handle(Input::Connect(client.clone(), Attributes::default()));
@@ -295,7 +295,7 @@ impl Counted {
         self.poll();
     }
 
-    /// A member finds all different, and says that it has nothing itself.
+    /// A member reports that all buckets differ, and that it has no publications itself.
     fn compare(&mut self) {
         let number = (1..100).rev();
         for number in number {
@@ -340,7 +340,7 @@ fn no_hold_of_the_lock_grows_with_the_registry() {
     node.now.tick = node.now.tick + 600_000;
     node.poll();
     node.begin("a member starts anew, and knows nothing");
-    node.handle(Input::Linked { address: address(2), peer: Incarnation { since: 2, ..life(2) } });
+    node.handle(Input::Linked { address: address(2), peer: Incarnation { since: 2, ..incarnation(2) } });
     node.pass(1_000);
     node.begin("all who beat are silent, and a member dies");
     node.alive = vec![3];

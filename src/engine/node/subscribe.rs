@@ -12,6 +12,9 @@ impl Node {
     /// Subscribes a client to a service, replacing its previous subscription to it, and replies with the list.
     /// `clusters` is a comma-separated filter. A non-empty `app` overrides the client's application name for this
     /// subscription. Fails if the client is disconnected or over its memory limit.
+    ///
+    /// If a member is silent or not yet in sync, it also plans a second push of the list. The client may come from that
+    /// member, whose clock may be ahead, and would then ignore the first list.
     pub(super) fn subscribe(
         &mut self,
         now: Now,

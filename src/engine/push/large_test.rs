@@ -32,7 +32,7 @@ fn settled() -> Scene {
     scene
 }
 
-/// To whom lists of this size go within a minute.
+/// Publishes a list of this size, and returns the subscribers that get it within a minute.
 fn readers(scene: &mut Scene, bytes: usize) -> Vec<String> {
     publish(scene, bytes);
     scene.acknowledge_all(60_000).iter().map(|push: &Push| push.client.to_string()).collect()
@@ -50,7 +50,7 @@ fn each_subscriber_gets_the_lists_that_it_reads() {
 }
 
 #[test]
-fn operators_hear_early_whom_a_list_outgrows_and_not_with_each_change() {
+fn a_large_list_causes_an_early_warning_that_is_not_repeated_with_each_change() {
     let mut scene = settled();
     let mut told = |bytes| {
         readers(&mut scene, bytes);

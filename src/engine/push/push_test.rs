@@ -1,4 +1,4 @@
-//! Each promise of the engine, one by one, on a registry of its own.
+//! Unit tests of the push engine, with a registry but without a node.
 
 use roster_model::{Attributes, ClusterFilter, HybridClock, HybridTime, Instance, Publication, Published, ServiceKey};
 
@@ -23,7 +23,7 @@ pub(super) struct Scene {
     pub(super) engine: PushEngine,
     clock: SharedClock,
     pub(super) now: Tick,
-    /// What operators were told of.
+    /// The warnings about large lists.
     pub(super) large: Vec<LargeList>,
 }
 
@@ -60,7 +60,7 @@ impl Scene {
         result
     }
 
-    /// For many: the check looks at all of them.
+    /// Skips the check of invariants, which is too slow with many clients.
     fn change_unchecked<T>(&mut self, change: impl FnOnce(&mut Registry) -> T) -> T {
         self.registry.advance(self.now, HybridTime::default());
         let result = change(&mut self.registry);
@@ -149,7 +149,7 @@ impl Scene {
         pushes
     }
 
-    /// Lets `millis` pass and returns what leaves meanwhile, with its time since the start.
+    /// Advances time by `millis`. Returns the pushes, each with the time since the call.
     pub(super) fn pass(&mut self, millis: Millis) -> Vec<(Millis, Push)> {
         let (start, end) = (self.now, self.now + millis);
         let mut left = Vec::new();
@@ -162,7 +162,7 @@ impl Scene {
         left
     }
 
-    /// Lets time pass until exactly one push leaves, and returns how long that took.
+    /// Advances time until exactly one push is sent. Returns how long that took, and the push.
     pub(super) fn next_push(&mut self) -> (Millis, Push) {
         let start = self.now;
         loop {
@@ -181,7 +181,7 @@ impl Scene {
         taken
     }
 
-    /// Lets time pass with every push acknowledged as soon as it leaves.
+    /// Advances time, and acknowledges each push at once.
     pub(super) fn acknowledge_all(&mut self, millis: Millis) -> Vec<Push> {
         let end = self.now + millis;
         let mut all = Vec::new();
@@ -336,7 +336,7 @@ fn a_refused_push_is_tried_again_after_growing_pauses_until_it_is_taken() {
 }
 
 #[test]
-fn a_push_without_an_answer_is_sent_again_and_news_do_not_wait_for_it_twice() {
+fn an_unanswered_push_is_resent_and_delays_a_newer_list_only_once() {
     let mut scene = Scene::settled();
     scene.register("a", "s", &[1]);
     let lost = only(scene.poll());
@@ -352,7 +352,7 @@ fn a_push_without_an_answer_is_sent_again_and_news_do_not_wait_for_it_twice() {
 }
 
 #[test]
-fn what_was_acknowledged_is_not_sent_again() {
+fn an_acknowledged_list_is_not_sent_again() {
     let mut scene = Scene::settled();
     scene.register("a", "s", &[1]);
     scene.acknowledge_all(1_000);
@@ -367,7 +367,7 @@ fn what_was_acknowledged_is_not_sent_again() {
 }
 
 #[test]
-fn what_a_failed_push_carried_is_not_taken_as_seen() {
+fn after_a_failed_push_the_last_acknowledged_list_is_sent_again() {
     let mut scene = Scene::settled();
     scene.register("a", "s", &[1]);
     scene.acknowledge_all(1_000);
@@ -394,7 +394,7 @@ fn a_first_subscription_is_pushed_once_inside_the_window_and_a_second_never() {
 }
 
 #[test]
-fn another_filter_calls_the_push_in_flight_off() {
+fn a_new_filter_cancels_the_push_in_flight() {
     let mut scene = Scene::settled();
     scene.publish("a", "s", vec![instance(1, "c1")]);
     let old = only(scene.poll());

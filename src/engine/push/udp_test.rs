@@ -1,4 +1,4 @@
-//! What differs for subscribers that are reached over UDP: one resend, news that overtake, and acks known by number.
+//! Pushes over UDP: they are resent once, a newer list does not wait for an ack, and acks carry only a number.
 
 use proptest::prelude::*;
 
@@ -70,7 +70,7 @@ fn an_ack_stops_the_resend() {
 }
 
 #[test]
-fn news_overtake_a_datagram_in_flight() {
+fn a_newer_list_does_not_wait_for_a_datagram_in_flight() {
     let mut scene = settled();
     scene.register("a", "s", &[1]);
     let first = only(scene.poll());
@@ -84,7 +84,7 @@ fn news_overtake_a_datagram_in_flight() {
 }
 
 #[test]
-fn what_overtakes_a_resend_has_a_resend_of_its_own() {
+fn a_newer_list_after_a_resend_gets_its_own_resend() {
     let mut scene = settled();
     scene.register("a", "s", &[1]);
     scene.poll();
@@ -102,7 +102,7 @@ fn what_overtakes_a_resend_has_a_resend_of_its_own() {
 }
 
 #[test]
-fn a_list_that_is_in_flight_is_not_sent_beside_itself() {
+fn a_list_in_flight_is_not_sent_a_second_time() {
     let mut scene = settled();
     scene.register("a", "s", &[1]);
     let push = only(scene.poll());
@@ -114,7 +114,7 @@ fn a_list_that_is_in_flight_is_not_sent_beside_itself() {
 }
 
 #[test]
-fn what_was_acknowledged_before_something_was_lost_is_sent_again() {
+fn after_an_unanswered_datagram_the_last_acknowledged_list_is_sent_again() {
     let mut scene = settled();
     scene.register("a", "s", &[1]);
     assert_eq!(ports(&only(scene.poll())), [1]);
@@ -124,7 +124,7 @@ fn what_was_acknowledged_before_something_was_lost_is_sent_again() {
 }
 
 #[test]
-fn another_filter_calls_the_datagram_off_and_has_a_resend_of_its_own() {
+fn a_new_filter_cancels_the_datagram_and_gets_its_own_resend() {
     let mut scene = settled();
     scene.publish("a", "s", vec![instance(1, "c1")]);
     let old = only(scene.poll());
@@ -157,7 +157,7 @@ fn nothing_is_left_of_a_subscription_that_ends_in_between() {
 }
 
 #[test]
-fn pushes_by_stream_are_not_found_by_their_number_alone() {
+fn a_udp_ack_cannot_match_a_grpc_push() {
     let mut scene = Scene::new();
     scene.subscribe("b", "s", "");
     let (_, push) = scene.next_push();
@@ -183,7 +183,7 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 proptest! {
-    /// Whatever is lost: a change costs two datagrams at most, the last one does go out, and then there is rest.
+    /// Whichever datagrams are lost, a change costs at most two, the newest list is sent, and then nothing is due.
     #[test]
     fn a_change_costs_two_datagrams_at_most_and_the_newest_list_does_go_out(steps in prop::collection::vec(step(), 1..60)) {
         let mut scene = settled();

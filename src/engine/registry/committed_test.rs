@@ -1,4 +1,4 @@
-//! What operators set: it wins over what clients publish, waits for them a while, and goes with its service.
+//! Overrides and service metadata: they win over the values of clients, outlast an absence, and end with their service.
 
 use roster_model::{
     Address, Amended, AmendedMetadata, Amendment, ClusterMetadata, Instance, Metadata, MetadataOperation, Published,
@@ -49,7 +49,7 @@ impl Checked {
 }
 
 #[test]
-fn what_is_set_on_an_instance_wins_over_what_is_published() {
+fn an_override_wins_over_the_published_values() {
     let mut registry = Checked::new();
     registry.connect("a");
     let published = Instance { metadata: labels(&[("a", "1"), ("b", "1")]), weight: 5.0, ..instance(1) };
@@ -68,7 +68,7 @@ fn what_is_set_on_an_instance_wins_over_what_is_published() {
 }
 
 #[test]
-fn what_is_set_waits_a_minute_for_its_instance() {
+fn an_override_outlives_its_instance_by_a_minute() {
     for (away, kept) in [(MINUTE - 1, true), (MINUTE, false)] {
         let mut registry = Checked::new();
         registry.connect("a");
@@ -86,7 +86,7 @@ fn what_is_set_waits_a_minute_for_its_instance() {
 }
 
 #[test]
-fn another_publisher_of_the_address_keeps_what_is_set() {
+fn an_override_stays_while_another_client_publishes_the_address() {
     let mut registry = Checked::new();
     registry.connect("a");
     registry.connect("b");
@@ -103,7 +103,7 @@ fn another_publisher_of_the_address_keeps_what_is_set() {
 }
 
 #[test]
-fn what_is_set_beforehand_waits_as_well() {
+fn an_override_applies_to_an_instance_that_registers_later() {
     let mut registry = Checked::new();
     registry.connect("a");
     registry
@@ -166,7 +166,7 @@ fn settings_outlive_their_unlisted_service_for_a_while() {
 }
 
 #[test]
-fn clusters_are_those_with_instances() {
+fn only_clusters_with_instances_are_listed() {
     let mut registry = Checked::new();
     registry.connect("a");
     registry.register("a", "s", Published::One(Instance { cluster: "c1".into(), ..instance(1) }));
@@ -181,7 +181,7 @@ fn clusters_are_those_with_instances() {
 }
 
 #[test]
-fn nothing_is_set_where_no_service_is() {
+fn an_override_for_an_unknown_service_does_nothing() {
     let mut registry = Checked::new();
     let amendment = Amendment {
         weight: Amended::Set(1.0),

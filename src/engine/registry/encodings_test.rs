@@ -64,7 +64,7 @@ fn filters_that_select_the_same_instances_share_their_bytes() {
 }
 
 #[test]
-fn beyond_the_budget_a_service_goes_that_was_not_read_again() {
+fn a_full_cache_evicts_a_service_that_was_not_read_again() {
     let mut registry = registry(14_000);
     let [hot, cold, new] = ["a", "b", "c"].map(|name| fill(&mut registry, name, 12));
     for service in [hot, cold, hot, new] {

@@ -1,4 +1,4 @@
-//! What health checks found out stays with its instance, and ends with it.
+//! The health status from probes stays with its instance, and is removed with it.
 
 use roster_model::{
     Attributes, ClusterMetadata, CommittedChange, CommittedKey, CommittedValue, HealthChecker, HealthStatus, Instance,

@@ -38,7 +38,7 @@ impl Checked {
         Self { registry: Registry::new(LIMITS), now: Tick(0), machine: StandaloneMachine::default() }
     }
 
-    /// Does what may be refused, and returns what it changed.
+    /// Runs an operation that may be refused, and returns its changes.
     pub(super) fn attempt<T>(
         &mut self,
         change: impl FnOnce(&mut Registry) -> Result<T, RegistryError>,
@@ -53,12 +53,12 @@ impl Checked {
         result.map(|_| changes)
     }
 
-    /// Does what is never refused, and returns what it changed.
+    /// Runs an operation that cannot be refused, and returns its changes.
     pub(super) fn change<T>(&mut self, change: impl FnOnce(&mut Registry) -> T) -> Vec<Change> {
         self.attempt(|registry| Ok(change(registry))).expect("never refused")
     }
 
-    /// What an operator does, where nodes agree at once.
+    /// Runs an operator's operation, which is committed at once, without Raft.
     pub(super) fn operate(&mut self, operation: MetadataOperation) -> Result<Vec<Change>, RegistryError> {
         self.propose(Proposal::Metadata(operation))
     }
@@ -75,7 +75,7 @@ impl Checked {
         changes.into_iter().flat_map(|change| self.change(|registry| registry.apply_committed(change))).collect()
     }
 
-    /// Lets time pass; what is not needed any more is forgotten.
+    /// Advances time, and removes what has expired.
     pub(super) fn pass(&mut self, millis: Millis) {
         self.now = self.now + millis;
         self.change(Registry::expire);
@@ -281,7 +281,7 @@ fn a_subscription_neither_lists_a_service_nor_is_lost_with_it() {
 }
 
 #[test]
-fn a_client_with_very_much_goes_in_parts_and_is_not_found_meanwhile() {
+fn a_large_client_is_removed_in_batches_and_is_not_found_meanwhile() {
     let mut registry = Checked::new();
     let many = 3 * limits::REMOVED_AT_ONCE;
     registry.connect("a");
@@ -293,7 +293,7 @@ fn a_client_with_very_much_goes_in_parts_and_is_not_found_meanwhile() {
     assert_eq!(registry.registry.size().instances, many, "this takes no time, whatever the client has");
     assert!(registry.registry.client_no(&"a".into()).is_none());
     assert_eq!(registry.registry.next_due(), Some(Tick(0)), "they are removed at once, some at a time");
-    // It may even come back before all of that is gone.
+    // The client may even reconnect before all its old data is removed.
     registry.connect("a");
     registry.register("a", "s0", one(2));
     while registry.registry.next_due() == Some(Tick(0)) {
@@ -303,7 +303,7 @@ fn a_client_with_very_much_goes_in_parts_and_is_not_found_meanwhile() {
 }
 
 #[test]
-fn stamps_grow_with_the_view_and_stand_still_without() {
+fn timestamps_grow_only_when_the_view_changes() {
     let mut registry = Checked::new();
     registry.connect("a");
     registry.register("a", "s", one(1));
@@ -417,7 +417,7 @@ proptest! {
 }
 
 #[test]
-fn a_connection_may_have_only_so_much_kept() {
+fn the_memory_of_a_connection_is_limited() {
     let mut registry = Checked::new();
     registry.registry = Registry::new(RegistryLimits { client: 10_000, ..LIMITS });
     let client = "7_10.0.0.1_80";

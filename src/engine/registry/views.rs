@@ -311,8 +311,9 @@ impl Views {
         found
     }
 
-    /// The first `SCAN_BATCH` namespaces that have a listed service, sorted, whether or not somebody created them.
-    pub fn namespaces(&self) -> Vec<CompactString> {
+    /// The namespaces that have a listed service, sorted, whether or not somebody created them. Returns only the first
+    /// `SCAN_BATCH`: clients can invent any number of namespaces, and the index is locked during the scan.
+    pub fn first_namespaces(&self) -> Vec<CompactString> {
         self.index.read().directory.namespaces().take(SCAN_BATCH).cloned().collect()
     }
 

@@ -1,4 +1,4 @@
-//! Lists of everything come whole and in order, however long they are and whatever happens meanwhile.
+//! Listings of services and clients are complete and sorted, also if they are long or the registry changes meanwhile.
 
 use compact_str::CompactString;
 use roster_model::{
@@ -71,7 +71,7 @@ fn keys(found: impl Iterator<Item = Arc<Service>>) -> Vec<ServiceKey> {
 }
 
 #[test]
-fn a_walk_meets_every_service_once_and_in_order() {
+fn a_scan_returns_every_service_once_and_in_order() {
     let mut scene = Scene::new();
     let services: Vec<_> =
         (0..2 * SCAN_BATCH + 1).map(|n| key("n", &format!("g{}", n % 3), &format!("s{n:05}"))).collect();
@@ -91,7 +91,7 @@ fn a_walk_meets_every_service_once_and_in_order() {
 }
 
 #[test]
-fn a_walk_misses_nothing_that_was_there_all_along() {
+fn a_scan_misses_no_service_that_exists_throughout() {
     let mut scene = Scene::new();
     let lasting: Vec<_> = (0..2 * SCAN_BATCH).map(|n| key("", "g", &format!("s{n:05}"))).collect();
     for service in &lasting {
@@ -237,7 +237,7 @@ fn a_client_shows_what_it_does_and_since_when() {
 }
 
 #[test]
-fn readers_and_the_node_never_wait_for_each_other_for_ever() {
+fn readers_and_the_node_never_deadlock() {
     let mut scene = Scene::new();
     let (views, group) = (scene.registry.views().clone(), key("", "", ""));
     let done = Arc::new(std::sync::atomic::AtomicBool::new(false));

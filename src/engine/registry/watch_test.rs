@@ -23,7 +23,7 @@ fn scope(name: &str) -> WatchScope {
     WatchScope { namespace, group, name }
 }
 
-/// All news until there are no more, and the last state.
+/// Reads all pending events. Returns them with the last state.
 fn drain(watcher: &mut Watcher, registry: &Registry) -> (Vec<WatchEvent>, StateHash) {
     let mut all = Vec::new();
     loop {
@@ -37,7 +37,7 @@ fn drain(watcher: &mut Watcher, registry: &Registry) -> (Vec<WatchEvent>, StateH
 }
 
 #[test]
-fn many_services_are_told_once_each() {
+fn each_of_many_services_is_reported_once() {
     let mut registry = registry();
     for number in 0..2 * limits::WATCHED_AT_ONCE + 1 {
         registry.replicate(&"a".into(), &service(number), batch(1, true));

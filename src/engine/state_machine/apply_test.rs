@@ -1,4 +1,4 @@
-//! What becomes of proposals: once each, the same everywhere, and never by anything but what was agreed before.
+//! Proposals are applied at most once, and their outcome depends only on earlier entries, so it is equal on all nodes.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -18,7 +18,7 @@ fn service(name: &str) -> ServiceKey {
     ServiceKey::new("", "", name).expect("legal")
 }
 
-/// The id of a proposal that nobody waits for an older one than.
+/// The id of a proposal whose node waits for no older proposal.
 fn id(number: u64) -> ProposalId {
     of(7, number, number)
 }
@@ -61,9 +61,10 @@ fn make(id: &str) -> Proposal {
     Proposal::Namespace(NamespaceOperation::Create(namespace(id, "first")))
 }
 
-/// The leader died between doing and answering, somebody else deregistered meanwhile, and the registration is repeated.
+/// The leader died after applying a registration but before answering. Another client deregisters the instance, and
+/// then the registration is retried.
 #[test]
-fn a_repeated_proposal_is_done_once() {
+fn a_repeated_proposal_is_applied_once() {
     let mut state = State::default();
     assert_eq!(state.apply(&of(7, 1, 1), register("s", 80)).outcome, Outcome::Done);
     assert_eq!(state.apply(&of(7, 2, 1), deregister("s", 80)).outcome, Outcome::Deregistered(true));
@@ -97,7 +98,7 @@ fn a_proposal_is_known_for_as_long_as_somebody_waits_for_it() {
 }
 
 #[test]
-fn one_that_nobody_waits_for_any_more_is_refused_and_not_done() {
+fn an_abandoned_proposal_is_refused_as_late() {
     let mut state = State::default();
     state.apply(&of(7, 3, 3), register("s", 80));
     assert_eq!(state.apply(&of(7, 2, 2), register("s", 81)).outcome, Outcome::Late);
@@ -105,9 +106,9 @@ fn one_that_nobody_waits_for_any_more_is_refused_and_not_done() {
     assert_eq!(state.apply(&of(7, 4, 3), register("s", 81)).outcome, Outcome::Done);
 }
 
-/// Nodes number for themselves, and each life of a node anew.
+/// Each incarnation of each node numbers its proposals independently.
 #[test]
-fn numbers_of_different_origins_say_nothing_of_each_other() {
+fn proposal_numbers_of_different_origins_are_independent() {
     let mut state = State::default();
     state.apply(&of(7, 1_000_000, 1_000_000), register("s", 80));
     for origin in [1, 8, u128::MAX] {
@@ -117,7 +118,7 @@ fn numbers_of_different_origins_say_nothing_of_each_other() {
 }
 
 #[test]
-fn what_nobody_waits_for_any_more_is_forgotten_bit_by_bit() {
+fn outcomes_that_no_caller_awaits_are_forgotten_in_small_batches() {
     let mut state = State::default();
     for number in 0..100 {
         state.apply(&of(7, number, 0), register("s", 80));
@@ -132,7 +133,7 @@ fn what_nobody_waits_for_any_more_is_forgotten_bit_by_bit() {
 }
 
 #[test]
-fn what_is_remembered_has_a_bound_whatever_nodes_say() {
+fn the_number_of_remembered_outcomes_is_bounded() {
     let mut state = State::default();
     let window = deduplication::WINDOW;
     for number in 0..window + 100 {
@@ -147,7 +148,7 @@ fn what_is_remembered_has_a_bound_whatever_nodes_say() {
 }
 
 #[test]
-fn a_repeated_registration_is_no_news() {
+fn a_repeated_registration_causes_no_change() {
     let mut state = State::default();
     state.apply(&id(1), register("s", 80));
     assert!(state.apply(&id(2), register("s", 80)).changes.is_empty());
@@ -164,7 +165,7 @@ fn a_service_with_instances_is_not_removed() {
 }
 
 #[test]
-fn all_that_is_set_on_a_service_goes_with_it() {
+fn removing_a_service_removes_all_its_metadata() {
     let mut group = StandaloneMachine::default();
     let cluster = MetadataOperation::UpdateCluster {
         service: service("s"),
@@ -184,7 +185,7 @@ fn all_that_is_set_on_a_service_goes_with_it() {
 }
 
 #[test]
-fn overrides_build_on_what_was_set_before() {
+fn an_override_keeps_the_fields_that_an_update_leaves_unchanged() {
     let mut group = StandaloneMachine::default();
     let address = Address { ip: "10.0.0.1".into(), port: 80, cluster: "DEFAULT".into() };
     let mut amend = |weight, enabled| {
@@ -201,7 +202,7 @@ fn overrides_build_on_what_was_set_before() {
 }
 
 #[test]
-fn health_is_found_where_there_is_an_instance() {
+fn a_health_update_applies_only_to_an_existing_instance() {
     let mut group = StandaloneMachine::default();
     let found = |port| {
         let (service, ip) = (service("s"), "10.0.0.1".into());
@@ -216,7 +217,7 @@ fn health_is_found_where_there_is_an_instance() {
 }
 
 #[test]
-fn an_id_of_a_namespace_is_taken_once_and_the_default_one_always() {
+fn namespace_ids_are_unique_and_the_default_one_cannot_be_created() {
     let mut group = StandaloneMachine::default();
     let delete = || Proposal::Namespace(NamespaceOperation::Delete("dev".into()));
     let rename = || Proposal::Namespace(NamespaceOperation::Update(namespace("dev", "second")));
@@ -239,7 +240,7 @@ fn an_id_of_a_namespace_is_taken_once_and_the_default_one_always() {
 }
 
 #[test]
-fn only_what_did_not_change_meanwhile_is_forgotten() {
+fn an_expired_value_is_removed_only_if_it_has_not_changed_meanwhile() {
     let mut group = StandaloneMachine::default();
     group.propose(create("s"));
     let key = CommittedKey::Service(service("s"));
@@ -252,7 +253,7 @@ fn only_what_did_not_change_meanwhile_is_forgotten() {
     assert_eq!(group.propose(forget(was)).1, [CommittedChange::Gone(key.clone())]);
 }
 
-/// Each with something to draw its id from.
+/// Random proposals, each with the random values from which its id is made.
 fn proposals() -> impl Strategy<Value = Vec<(u64, Proposal)>> {
     let one = (0..9_u8, 0..3_u16).prop_map(|(kind, which)| {
         let name = ["a", "b", "c"][usize::from(which)];
@@ -270,9 +271,9 @@ fn proposals() -> impl Strategy<Value = Vec<(u64, Proposal)>> {
 }
 
 proptest! {
-    /// The same state comes of the entries, of a snapshot with the rest of them, and of the changes alone.
+    /// Replaying all entries, a snapshot with the later entries, or only the changes gives the same state.
     #[test]
-    fn a_state_is_what_was_applied_however_it_was_come_by(proposals in proposals(), at in 0..200_usize) {
+    fn entries_snapshots_and_changes_give_the_same_state(proposals in proposals(), at in 0..200_usize) {
         let mut state = State::default();
         let mut copy = State::default();
         let mut from_pairs = std::collections::BTreeMap::<Bytes, Bytes>::new();

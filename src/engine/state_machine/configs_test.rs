@@ -1,4 +1,4 @@
-//! What becomes of changes of configs, and which former versions are kept.
+//! Changes of configs, and which former versions are kept.
 
 use roster_model::{
     Audience, ChangedBy, Config, ConfigAttributes, ConfigError, ConfigKey, ConfigOperation, Outcome, Precondition,
@@ -110,7 +110,7 @@ fn the_oldest_versions_go_first() {
     assert_eq!([publish_long(60, "x"), publish_long(10, "y")], [1 + limits::FORMER_CONFIGS, 1]);
 }
 
-/// Snapshots and the disk have the pairs only.
+/// Snapshots and the disk store only the key-value pairs, so the history must follow from them.
 #[test]
 fn a_restored_state_keeps_the_same_versions() {
     let mut one = State::default();

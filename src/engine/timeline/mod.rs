@@ -228,7 +228,7 @@ fn certainty(kind: &EventKind) -> u8 {
     match kind.cause() {
         Some(cause) if !cause.is_replicated() => 4,
         Some(cause) if *cause.origin().0 == Cause::Unknown => 1,
-        Some(Cause::Told(_, Some(_))) => 3,
+        Some(Cause::Reported(_, Some(_))) => 3,
         Some(Cause::LeaseOver(_) | Cause::ReconnectLeaseOver(_) | Cause::Replaced | Cause::Committed(_)) => 2,
         _ => 0,
     }
@@ -237,7 +237,7 @@ fn certainty(kind: &EventKind) -> u8 {
 /// The address of the client's node, as far as the cause of an event that `node` recorded reveals it.
 fn home(kind: &EventKind, node: &CompactString, names: &BTreeMap<NodeId, CompactString>) -> Option<CompactString> {
     match kind.cause()? {
-        Cause::Told(home, _) | Cause::LeaseOver(home) => names.get(home).cloned(),
+        Cause::Reported(home, _) | Cause::LeaseOver(home) => names.get(home).cloned(),
         cause if cause.is_replicated() => None,
         _ => Some(node.clone()),
     }

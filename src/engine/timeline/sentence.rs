@@ -223,7 +223,7 @@ impl Timeline {
                 let who = person(language, by.as_deref());
                 phrase!(language, "{who} deregistered it.", "{who}注销了它。")
             }
-            Cause::Told(node, _) => {
+            Cause::Reported(node, _) => {
                 let node = self.name(*node);
                 phrase!(language, "{node} said that it is gone, and not why.", "{node} 报告它已消失，但没有说明原因。")
             }

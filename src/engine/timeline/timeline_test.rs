@@ -42,7 +42,7 @@ fn acknowledged(at: Millis, revision: Millis, subscribers: u32) -> Event {
     Event { at: HybridTime::at(at), ahead: 0, service: Some(service()), address: None, kind }
 }
 
-/// The story of what the first nodes noted.
+/// The timeline of these events, which the first nodes have recorded.
 fn timeline<const N: usize>(noted: [Vec<Event>; N]) -> Timeline {
     let node_events = |(index, events): (usize, Vec<Event>)| NodeEvents {
         node: NODES[index],
@@ -60,8 +60,8 @@ fn texts(timeline: &Timeline) -> Vec<String> {
 const CLIENT: &str = "1_10.0.0.5_40123";
 
 #[test]
-fn what_several_nodes_noted_is_told_once_by_the_one_that_knows_best() {
-    let told = |cause| Cause::Told(NODES[1], cause);
+fn an_event_of_several_nodes_is_shown_once_from_the_best_informed_node() {
+    let told = |cause| Cause::Reported(NODES[1], cause);
     let broke = Cause::Closed(CloseReason::TransportBroke);
     let told_by_others = vec![
         registered(1_050, CLIENT, 1_000, told(None)),
@@ -96,7 +96,7 @@ fn what_several_nodes_noted_is_told_once_by_the_one_that_knows_best() {
 #[test]
 fn other_nodes_know_why_when_the_node_of_the_client_is_gone() {
     let why = Some(Box::new(Cause::Silence(30_000)));
-    let timeline = timeline([vec![ended(5, "10.0.0.5:8080#true", 1, Cause::Told(NODES[2], why))]]);
+    let timeline = timeline([vec![ended(5, "10.0.0.5:8080#true", 1, Cause::Reported(NODES[2], why))]]);
     assert_eq!(texts(&timeline), ["It expired: it sent no heartbeat for 30 s."]);
     assert_eq!(timeline.moments[0].home.as_deref(), Some("n3:1"));
 }
@@ -105,7 +105,7 @@ fn other_nodes_know_why_when_the_node_of_the_client_is_gone() {
 #[test]
 fn a_node_whose_clock_is_days_behind_does_not_put_an_end_before_the_registration() {
     let at = 300_000_000;
-    let told = ended(5, CLIENT, at, Cause::Told(NODES[1], Some(Box::new(Cause::Client))));
+    let told = ended(5, CLIENT, at, Cause::Reported(NODES[1], Some(Box::new(Cause::Client))));
     let timeline = timeline([
         vec![told],
         vec![registered(at, CLIENT, at, Cause::Client), ended(at + 9, CLIENT, at, Cause::Client)],
@@ -128,10 +128,10 @@ fn two_registrations_of_one_address_hide_each_other() {
 }
 
 #[test]
-fn the_same_twice_at_one_node_is_told_twice() {
+fn an_event_that_repeats_at_one_node_is_shown_twice() {
     // The node of the client was cut off, and came back.
     let gone = |at| ended(at, CLIENT, 1, Cause::LeaseOver(NODES[2]));
-    let back = |at| registered(at, CLIENT, 1, Cause::Told(NODES[2], None));
+    let back = |at| registered(at, CLIENT, 1, Cause::Reported(NODES[2], None));
     let noted = || vec![back(1), gone(2), back(3), gone(4)];
     let timeline = timeline([noted(), noted()]);
     let seen: Vec<_> = timeline.moments.iter().map(|moment| (moment.at.millis(), moment.seen.len())).collect();
@@ -139,7 +139,7 @@ fn the_same_twice_at_one_node_is_told_twice() {
 }
 
 #[test]
-fn what_happened_to_nodes_is_told_only_meanwhile() {
+fn node_events_before_the_first_service_event_are_left_out() {
     let down = |at| of_node(at, EventKind::Member("n3:1".into(), MemberEvent::Down));
     let mut timeline = timeline([
         vec![down(1), registered(100_000, CLIENT, 100_000, Cause::Client), down(200_000)],
@@ -154,7 +154,7 @@ fn what_happened_to_nodes_is_told_only_meanwhile() {
 }
 
 #[test]
-fn the_answer_begins_with_what_is_missing() {
+fn the_answer_begins_with_the_missing_instances() {
     let timeline = timeline([vec![registered(1, CLIENT, 1, Cause::Client), ended(60_000, CLIENT, 1, Cause::Client)]]);
     let asked = ExplainScope { ip: Some("10.0.0.5".into()), port: Some(8080), ..ExplainScope::default() };
     let missing = "10.0.0.5:8080 of orders is missing since 1970-01-01 00:01:00 UTC. Its client deregistered it.";
@@ -183,7 +183,7 @@ fn an_instance_is_missing_when_its_node_forgot_it() {
 
 #[test]
 fn the_end_of_a_lease_is_not_the_end_of_the_registration() {
-    let told = |cause| Cause::Told(NODES[0], cause);
+    let told = |cause| Cause::Reported(NODES[0], cause);
     let others = vec![
         registered(1, CLIENT, 1, told(None)),
         ended(50_000, CLIENT, 1, Cause::LeaseOver(NODES[0])),

@@ -592,8 +592,8 @@ mod tests {
 
     fn member(state: MemberState, skewed: bool) -> MemberDetail {
         let peer = Peer { state, skewed, ..Peer::unheard("n2:8848".into()) };
-        let (linked, heard, owns, behind, verified, has_all) = (true, Some(3_000), 0, 0, None, None);
-        MemberDetail { peer, linked, heard, owns, behind, verified, has_all }
+        let (linked, heard, owns, behind, verified, replicas_verified) = (true, Some(3_000), 0, 0, None, None);
+        MemberDetail { peer, linked, heard, owns, behind, verified, replicas_verified }
     }
 
     #[test]

@@ -159,7 +159,7 @@ mod tests {
     }
 
     fn ended(at: u64, service: &str, ip: &str) -> Event {
-        let told = Cause::Told(NodeId(u128::MAX - 7), Some(Box::new(Cause::Silence(30_000))));
+        let told = Cause::Reported(NodeId(u128::MAX - 7), Some(Box::new(Cause::Silence(30_000))));
         let kind = EventKind::Ended {
             client: ClientId::address(ip, 80),
             published: HybridTime(9),

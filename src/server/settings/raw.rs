@@ -481,7 +481,10 @@ impl CompleteSettings {
     /// here, which depend on `host`. `dns` is left `None`, for the caller to set.
     fn into_settings(mut self, tls: Option<TlsSettings>, cluster: ClusterSettings) -> ServerSettings {
         let limit = |limit: usize| (limit > 0).then_some(limit);
-        let (recorder, registry, raft, leases) = (self.recorder(), self.registry(), self.raft(), self.leases());
+        let recorder = self.recorder();
+        let registry = self.registry();
+        let raft = self.raft();
+        let leases = self.leases();
         ServerSettings {
             recorder,
             probe_targets: self.probe_targets.0.unwrap_or(ProbeTargets::default_for(self.host)),

@@ -72,7 +72,8 @@ impl SettingSources {
     /// of other commands.
     pub(super) fn add_environment(&mut self) {
         for (variable, text) in env::vars_os() {
-            let (variable, text) = (variable.to_string_lossy(), text.to_string_lossy());
+            let variable = variable.to_string_lossy();
+            let text = text.to_string_lossy();
             let name = variable.strip_prefix(ENVIRONMENT).map(str::to_lowercase);
             if let Some(name) = name.filter(|name| !OF_COMMANDS.contains(&name.as_str())) {
                 let origin = format!("the environment variable {variable}");

@@ -95,8 +95,9 @@ fn state() -> impl Strategy<Value = PublicationState> {
                 beating: beating && can_beat(&content),
                 content,
             });
-            let ended =
-                publication.is_none().then_some(Cause::Told(owner.node, Some(Box::new(Cause::Silence(owner.since)))));
+            let ended = publication
+                .is_none()
+                .then_some(Cause::Reported(owner.node, Some(Box::new(Cause::Silence(owner.since)))));
             let successor = publication.is_none().then(|| id.client.clone());
             PublicationState { id, version, owner, lease, attributes, publication, ended, successor }
         },
@@ -105,29 +106,29 @@ fn state() -> impl Strategy<Value = PublicationState> {
 
 fn heartbeat() -> impl Strategy<Value = Heartbeat> {
     let phases = prop_oneof![Just(Phase::Loading), Just(Phase::Serving), Just(Phase::Leaving)];
-    let regards = prop_oneof![Just(MemberState::Up), Just(MemberState::Suspect), Just(MemberState::Down)];
-    let life = (node(), any::<u64>()).prop_map(|(node, since)| Incarnation { node, since });
-    let known = (text(), prop::option::of(life), any::<bool>()).prop_map(|(address, life, is_relayed)| MemberGossip {
-        address: address.into(),
-        incarnation: life,
-        is_relayed,
-    });
+    let receiver_states = prop_oneof![Just(MemberState::Up), Just(MemberState::Suspect), Just(MemberState::Down)];
+    let incarnation = (node(), any::<u64>()).prop_map(|(node, since)| Incarnation { node, since });
+    let known =
+        (text(), prop::option::of(incarnation), any::<bool>()).prop_map(|(address, incarnation, is_relayed)| {
+            MemberGossip { address: address.into(), incarnation, is_relayed }
+        });
     let known = prop::collection::vec(known, 0..3);
     let lacks = prop::collection::vec(text().prop_map(Into::into), 0..3);
-    (any::<[u64; 4]>(), phases, prop::collection::vec(node(), 0..4), regards, lacks, known, any::<u64>()).prop_map(
-        |([time, steady, wall, stale_for], phase, missed, receiver_state, lacks, known, status_digest)| Heartbeat {
-            time,
-            steady: SteadyTime(steady),
-            wall,
-            phase,
-            missed,
-            receiver_state,
-            lacks,
-            known,
-            status_digest,
-            stale_for,
-        },
-    )
+    (any::<[u64; 4]>(), phases, prop::collection::vec(node(), 0..4), receiver_states, lacks, known, any::<u64>())
+        .prop_map(|([time, steady, wall, stale_for], phase, missed, receiver_state, lacks, known, status_digest)| {
+            Heartbeat {
+                time,
+                steady: SteadyTime(steady),
+                wall,
+                phase,
+                missed,
+                receiver_state,
+                lacks,
+                known,
+                status_digest,
+                stale_for,
+            }
+        })
 }
 
 fn status() -> impl Strategy<Value = InstanceHealth> {
@@ -355,7 +356,7 @@ fn what_cannot_be_is_refused() {
     assert_eq!(refused(&|state| id(state).client.clear()), "a client's id has a wrong length: 0 bytes");
     let persistent = refused(&|state| id(state).client = "10.0.0.7:80#false".into());
     assert_eq!(persistent, "the kind of a client is out of range", "all nodes agree on those");
-    let beating = "something lives by heart beats that cannot beat";
+    let beating = "only a single instance of an HTTP client can have heartbeats";
     assert_eq!(refused(&|state| id(state).client = "7_10.0.0.7_80".into()), beating);
     assert_eq!(refused(&|state| content(state).batch = true), beating);
     let no_batch = |state: &mut proto::PublicationState| {

@@ -22,8 +22,8 @@ pub enum MessageError {
     /// A list has more entries than a node sends in one message.
     #[error("there are {1} {0}, which is more than any node says at once")]
     TooMany(&'static str, usize),
-    /// Only one instance can beat, and only for a client that is known by its address.
-    #[error("something lives by heart beats that cannot beat")]
+    /// A publication expects heartbeats, but is a batch or belongs to a gRPC client.
+    #[error("only a single instance of an HTTP client can have heartbeats")]
     Beating,
     /// Only the owner of a publication makes its versions.
     #[error("a version was not made by the owner of its publication")]

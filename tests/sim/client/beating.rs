@@ -8,7 +8,7 @@ use crate::{
 
 const BEAT_PERIOD: Micros = 5 * SECOND;
 /// How long a client waits for a response.
-const PATIENCE: Micros = 4 * SECOND;
+const RESPONSE_TIMEOUT: Micros = 4 * SECOND;
 
 impl Client {
     /// Whether the client still waits for the response to this request.
@@ -62,7 +62,7 @@ impl World {
         asker.server = host;
         let after = asker.delay();
         self.later_at_host(after, host, AtHost::Http { client, ticket, request });
-        self.later_at_client(PATIENCE, client, AtClient::Returned { ticket, answer: None });
+        self.later_at_client(RESPONSE_TIMEOUT, client, AtClient::Returned { ticket, answer: None });
     }
 
     pub fn returned(&mut self, client: usize, ticket: u64, answer: Option<&Answer>) {

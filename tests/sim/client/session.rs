@@ -15,8 +15,9 @@ impl Client {
         self.timer(what)
     }
 
-    /// How long it waits for a host that does not answer: the idle time before a health check, and the attempts.
-    pub fn patience(&mut self) -> Micros {
+    /// How long the client waits for a host that does not answer: the idle time before a health check, and the
+    /// attempts.
+    pub fn silence_timeout(&mut self) -> Micros {
         match self.kind {
             Kind::Eager => self.chance.within(3 * SECOND, 4 * SECOND),
             Kind::Java => self.chance.within(12 * SECOND, 18 * SECOND),
@@ -190,7 +191,7 @@ impl World {
         cut.blipped.push(connection);
         let found = cut.chance.within(20 * SECOND, 25 * SECOND);
         self.later_at_host(found, host, AtHost::Close { connection, reason: CloseReason::Silent });
-        let notices = self.clients[client].patience();
+        let notices = self.clients[client].silence_timeout();
         self.later_at_client(notices, client, AtClient::Lost { connection });
     }
 
@@ -256,7 +257,7 @@ impl World {
         let redo = opened.timer(Timer::Redo);
         self.later_at_client(after, client, redo);
         if self.hosts[host].paused > 0 {
-            let (after, give_up) = (self.clients[client].patience(), Timer::GiveUp { connection });
+            let (after, give_up) = (self.clients[client].silence_timeout(), Timer::GiveUp { connection });
             let what = self.clients[client].timer(give_up);
             self.later_at_client(after, client, what);
         }

@@ -44,7 +44,7 @@ fn check(case: Handover) {
     }
 }
 
-/// Node 0 is killed, and its next life passes on what it hears.
+/// Node 0 is killed, and its next incarnation passes on what it hears.
 fn restart() -> Handover {
     // With a stream to node 1, it leaves it to that node to send its own publications.
     let client = [link(RESTARTED, 1), register(1, 1_200, 3), register(1, 1_300, 4)];

@@ -22,7 +22,7 @@ pub type StepNo = usize;
 pub type HistoryNo = usize;
 
 const EPOCH: Millis = 1_700_000_000_000;
-/// The second life of node 0.
+/// The second incarnation of node 0.
 pub const RESTARTED: usize = 3;
 
 /// Inputs that one process handles together.
@@ -63,7 +63,7 @@ fn address(process: usize) -> CompactString {
     format_compact!("n{}:8848", process % RESTARTED)
 }
 
-fn life(process: usize) -> Incarnation {
+fn incarnation(process: usize) -> Incarnation {
     Incarnation { node: NodeId((process % RESTARTED) as u128), since: now(process, 0).wall }
 }
 
@@ -75,12 +75,12 @@ fn now(process: usize, tick: Millis) -> Now {
 
 /// A process has opened a stream to another one.
 pub fn link(process: usize, to: usize) -> Step {
-    Step { process, at: 0, inputs: vec![Input::Linked { address: address(to), peer: life(to) }] }
+    Step { process, at: 0, inputs: vec![Input::Linked { address: address(to), peer: incarnation(to) }] }
 }
 
 fn start(process: usize) -> Node {
     let peers = vec![address(process + 1), address(process + 2)];
-    let membership = Membership { this: life(process).node, address: address(process), peers, joins: false };
+    let membership = Membership { this: incarnation(process).node, address: address(process), peers, joins: false };
     let member = MemberSettings { sync_window: 0, ..MemberSettings::DEFAULT };
     Node::new(NodeSettings { member, ..NodeSettings::DEFAULT }, membership, now(process, 0), 0)
 }
@@ -152,7 +152,7 @@ impl Histories {
     fn arrival(&mut self, sender: &Node, from: usize, output: Output) -> Option<StepNo> {
         let Output::Peer { to, mut message } = output else { return None };
         let receiver = sender.cluster().peer(to)?.incarnation?;
-        let process = (0..PROCESSES).find(|process| life(*process) == receiver)?;
+        let process = (0..PROCESSES).find(|process| incarnation(*process) == receiver)?;
         if self
             .receivers
             .as_ref()
@@ -163,7 +163,7 @@ impl Histories {
         if let Some(bug) = self.bug {
             message = bug.carry(message, &mut Told::new())?;
         }
-        let inputs = vec![Input::Peer { address: address(from), from: life(from), message }];
+        let inputs = vec![Input::Peer { address: address(from), from: incarnation(from), message }];
         Some(self.number(Step { process, at: 0, inputs }))
     }
 }

@@ -13,7 +13,7 @@ use stateright::{Checker, Model, Property};
 
 use crate::deliberate_bug::DeliberateBug;
 
-/// Three nodes, and the next life of the first one.
+/// Three nodes, and the next incarnation of the first one.
 const PROCESSES: usize = 4;
 
 struct Handover {

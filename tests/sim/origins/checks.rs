@@ -27,7 +27,7 @@ type Instances = BTreeMap<(usize, u16), bool>;
 /// A service at a host.
 #[derive(Default)]
 pub struct Seen {
-    life: u32,
+    incarnation: u32,
     view: Option<ServiceView>,
     pub published: Instances,
     /// What callers get.
@@ -77,7 +77,11 @@ impl Origins {
             let (at, key) = (&world.hosts[host], key(name));
             let Some(reader) = at.reader().filter(|reader| !reader.origins().is_empty()) else { return };
             let view = reader.service(&key).expect("recovered").map(|(_, view)| view);
-            let before = self.seen.remove(&(host, service)).filter(|seen| seen.life == at.life).unwrap_or_default();
+            let before = self
+                .seen
+                .remove(&(host, service))
+                .filter(|seen| seen.incarnation == at.incarnation)
+                .unwrap_or_default();
             let both = view.as_ref().zip(before.view.as_ref());
             if both.is_some_and(|(a, b)| a.revision == b.revision && a.publications.ptr_eq(&b.publications)) {
                 self.seen.insert((host, service), before);
@@ -89,7 +93,7 @@ impl Origins {
             let listed = hosts.iter().map(|one| ((one.weight as usize - 1, one.port), one.healthy)).collect();
             let since = |at| (at, before.callable.get(&at).copied().unwrap_or(world.now));
             let callable = healthy(&winners(&published)).map(|(source, _)| since(site(source))).collect();
-            let seen = Seen { life: at.life, view, published, listed, callable };
+            let seen = Seen { incarnation: at.incarnation, view, published, listed, callable };
             let is_repeated = hosts.iter().map(|one| one.port).collect::<BTreeSet<_>>().len() < hosts.len();
             let violated = is_repeated
                 .then_some("no address twice")
@@ -109,7 +113,7 @@ impl Origins {
         before: &Seen,
         seen: &Seen,
     ) -> Option<&'static str> {
-        let lives = |(source, port): &(usize, u16)| {
+        let is_running = |(source, port): &(usize, u16)| {
             let mut all = self.sources[*source].providers.iter().filter(|_| *source != DIRECT);
             all.any(|one| (one.service, one.instance.port) == (service, *port) && one.runs && one.unsettled.is_none())
         };
@@ -118,7 +122,7 @@ impl Origins {
             && healthy(&before.listed).any(|one| seen.published.get(&one) == Some(&true));
         let is_early = seen.callable.get(&seen.site()).is_none_or(|since| world.now / MILLI < since / MILLI + HOLD);
         let properties = [
-            ("kept", before.published.keys().all(|one| seen.published.contains_key(one) || !lives(one))),
+            ("kept", before.published.keys().all(|one| seen.published.contains_key(one) || !is_running(one))),
             ("direct wins", seen.listed.keys().all(|one| winners(&seen.published).contains_key(one))),
             ("one site", seen.listed == list_of(&seen.published, seen.site())),
             ("never empty", seen.callable.is_empty() || seen.callable.contains_key(&seen.site())),

@@ -58,7 +58,7 @@ pub struct Origins {
 
 /// What a bridge does on a node.
 struct Follower {
-    life: u32,
+    incarnation: u32,
     importer: Importer,
     connection: u32,
     /// By service. None until this connection has listed it.
@@ -140,14 +140,14 @@ impl Origins {
     }
 
     fn follow(&mut self, world: &mut World, host: usize, number: usize) {
-        let (life, tick, how) = (world.hosts[host].life, world.hosts[host].now(world.now).tick, self.how);
+        let (incarnation, tick, how) = (world.hosts[host].incarnation, world.hosts[host].now(world.now).tick, self.how);
         let (source, reader) =
             (&self.sources[number], world.hosts[host].process.as_ref().expect("it runs").node.reader().clone());
         let rules = if how == Following::TrustsARestartedOrigin { ImportRules { hold: 0, ..RULES } } else { RULES };
-        let known = self.followers.remove(&(host, number)).filter(|follower| follower.life == life);
+        let known = self.followers.remove(&(host, number)).filter(|follower| follower.incarnation == incarnation);
         let mut follower = known.unwrap_or_else(|| {
             let importer = Importer::new(tick, NAMES[number], "us", rules);
-            Follower { life, importer, connection: 0, told: [None, None], confirmed: 0 }
+            Follower { incarnation, importer, connection: 0, told: [None, None], confirmed: 0 }
         });
         if source.answers(world.now) || how == Following::TakesSilenceForAbsence {
             if std::mem::replace(&mut follower.connection, source.connection) != source.connection {
@@ -206,7 +206,7 @@ impl Follower {
 }
 
 impl World {
-    /// Lets the origins change, and the nodes follow them whose turn it is.
+    /// Changes the origins, and lets the node that is responsible for each origin follow it.
     pub fn follow_origins(&mut self) {
         let Some(mut origins) = self.origins.take() else { return };
         origins.sources.iter_mut().for_each(|source| source.advance(self));

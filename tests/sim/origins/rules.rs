@@ -45,7 +45,7 @@ impl Site {
         Self::with(NodeSettings::DEFAULT, RULES)
     }
 
-    /// West is the first reserve, and south the second.
+    /// West is the first standby site, and south the second.
     fn with(settings: NodeSettings, rules: ImportRules) -> Self {
         let now = Now { tick: Tick(0), wall: 1_700_000_000_000 };
         let node = Node::new(settings, Membership::alone(NodeId(1), "10.0.0.1:8848"), now, 0);
@@ -163,7 +163,7 @@ fn three_sites() -> Site {
 }
 
 #[test]
-fn callers_return_when_their_site_was_back_for_the_whole_hold_time() {
+fn callers_return_when_their_site_was_back_for_the_whole_failback_delay() {
     let mut site = three_sites();
     for _ in 0..2 {
         site.deregister(1);
@@ -176,7 +176,7 @@ fn callers_return_when_their_site_was_back_for_the_whole_hold_time() {
 }
 
 #[test]
-fn a_reserve_that_fails_or_is_unlinked_is_left_at_once() {
+fn a_standby_site_that_fails_or_is_unlinked_is_left_at_once() {
     let mut site = three_sites();
     site.deregister(1);
     site.hear("west", &[]);
@@ -226,7 +226,7 @@ fn the_policy_and_the_priority_choose_the_sites() {
 }
 
 #[test]
-fn a_stale_site_is_only_better_than_nothing() {
+fn a_stale_site_is_used_only_as_a_last_resort() {
     let mut site = three_sites();
     site.deregister(1);
     site.set(linked("west", 1, HOLD, true));
@@ -238,7 +238,7 @@ fn a_stale_site_is_only_better_than_nothing() {
 }
 
 #[test]
-fn a_reserve_that_replaces_its_instances_stays_in_use() {
+fn a_standby_site_that_replaces_its_instances_stays_in_use() {
     let mut site = three_sites();
     site.deregister(1);
     site.hear_of(
@@ -250,7 +250,7 @@ fn a_reserve_that_replaces_its_instances_stays_in_use() {
 }
 
 #[test]
-fn subscribers_and_watchers_hear_nothing_of_an_unused_reserve() {
+fn subscribers_and_watchers_hear_nothing_of_an_unused_standby_site() {
     let mut site = three_sites();
     let revision = site.view().revision;
     let mut watcher = Watcher::resume(everything(), site.state().expect("a state"), site.node.reader().views());
@@ -282,7 +282,7 @@ fn an_address_is_listed_once_and_the_nearest_registration_wins() {
 }
 
 #[test]
-fn what_a_new_connection_lacks_goes_only_with_an_answer_after_the_hold_time() {
+fn an_import_missing_after_a_reconnect_is_removed_only_by_a_list_after_the_hold_time() {
     let mut site = Site::new();
     site.hear(Origin::NACOS, &[1, 2]);
     site.reconnect(Origin::NACOS);

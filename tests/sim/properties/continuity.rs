@@ -30,7 +30,7 @@ pub struct Continuity(BTreeMap<(usize, u8, usize), Claim>);
 #[derive(Clone, Copy, Debug)]
 struct Claim {
     /// The number of the process that showed it.
-    life: u32,
+    incarnation: u32,
     held_since: u32,
     /// When it was first and last shown.
     since: Micros,
@@ -74,14 +74,15 @@ fn follow(
 ) -> Result<Option<Claim>, &'static str> {
     let wanted = world.clients[client].publishes.get(&service).and_then(|publishing| publishing.wanted.as_ref());
     let Some(wanted) = wanted else { return Ok(None) };
-    let (life, held_since) = (world.hosts[host].life, wanted.held_since);
-    let stands = |claim: &Claim| claim.life == life || outlives_restart(world, (host, service, client), claim);
+    let (incarnation, held_since) = (world.hosts[host].incarnation, wanted.held_since);
+    let stands =
+        |claim: &Claim| claim.incarnation == incarnation || outlives_restart(world, (host, service, client), claim);
     let before = before.filter(|claim| claim.held_since == held_since && world.now < claim.until && stands(claim));
     if before.is_some() && !shows(view, client, wanted) {
         return Err("nothing-vanishes");
     }
     // From now on, a new process only has the leases that others told it.
-    let before = before.filter(|claim| claim.life == life);
+    let before = before.filter(|claim| claim.incarnation == incarnation);
     let (ip, port) = wanted.addresses(client).next().expect("it has an address");
     let entry = view.iter().find(|entry| entry.address.0 == ip && entry.address.1 == port);
     let Some(entry) = entry.filter(|entry| is_of(world, client, entry)) else { return Ok(before) };
@@ -95,7 +96,15 @@ fn follow(
     let everywhere = (0..world.hosts.len()).map(renewed).min().flatten();
     let everywhere_until = everywhere.max(before.map(|claim| claim.everywhere_until)).unwrap_or(0);
     let since = before.map_or(world.now, |claim| claim.since);
-    Ok(Some(Claim { life, held_since, since, seen: world.now, revision: entry.revision, until, everywhere_until }))
+    Ok(Some(Claim {
+        incarnation,
+        held_since,
+        since,
+        seen: world.now,
+        revision: entry.revision,
+        until,
+        everywhere_until,
+    }))
 }
 
 /// As in `roster chaos`, the next process of a host must begin with an instance that there was time to store. And as there, no

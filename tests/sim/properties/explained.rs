@@ -1,4 +1,4 @@
-//! Property 12: the records of all nodes together say of each instance that is in no list any more that it went, and why.
+//! Property 12: for each instance that is no longer listed, the records of the nodes show its removal and the cause.
 
 use std::collections::BTreeSet;
 
@@ -38,7 +38,7 @@ pub fn look(world: &mut World, views: &Views) {
 fn is_explained(end: &InstanceEnd) -> bool {
     match &end.why {
         InstanceEndReason::Ended(cause) => {
-            !matches!(cause.origin().0, Cause::Told(..) | Cause::Unknown | Cause::Loaded)
+            !matches!(cause.origin().0, Cause::Reported(..) | Cause::Unknown | Cause::Loaded)
         }
         InstanceEndReason::Forgotten(_) => true,
         InstanceEndReason::Unknown => false,

@@ -26,7 +26,7 @@ struct Shown {
     owner: usize,
     revision: u32,
     /// The number of the process that showed it.
-    life: u32,
+    incarnation: u32,
     /// How many disks the owner's host had lost before.
     wipes: usize,
     /// The number of the owner's process, and whether that ran for long enough to put the instance into its journal.
@@ -70,8 +70,8 @@ fn known(world: &mut World, client: usize, service: u8, host: usize) -> String {
 
 /// Whether an instance must still be shown.
 fn stands(world: &World, client: usize, service: u8, host: usize, shown: &mut Shown) -> bool {
-    let (owner, (life, is_stored)) = (&world.hosts[shown.owner], shown.stored);
-    if owner.wiped.len() == shown.wipes && (owner.life == life || is_stored) {
+    let (owner, (incarnation, is_stored)) = (&world.hosts[shown.owner], shown.stored);
+    if owner.wiped.len() == shown.wipes && (owner.incarnation == incarnation || is_stored) {
         shown.heard = last_news(world, shown.owner, host);
     }
     let publisher = &world.clients[client];
@@ -80,7 +80,7 @@ fn stands(world: &World, client: usize, service: u8, host: usize, shown: &mut Sh
     let lease = publisher.kind.lease();
     // Nodes count whole milliseconds.
     let is_given_up = world.now + MILLI >= shown.heard + lease;
-    if !unchanged || is_given_up || world.hosts[host].life != shown.life {
+    if !unchanged || is_given_up || world.hosts[host].incarnation != shown.incarnation {
         return false;
     }
     let held =
@@ -127,13 +127,14 @@ fn judge(
     let session = world.hosts[owner].process.as_ref()?.sessions.get(&connection)?;
     let own = |entry: &Entry| entry.client == session.id && entry.revision == revision;
     if shown && view.iter().any(own) {
-        let (life, wipes, heard) =
-            (world.hosts[host].life, world.hosts[owner].wiped.len(), last_news(world, owner, host));
+        let (incarnation, wipes, heard) =
+            (world.hosts[host].incarnation, world.hosts[owner].wiped.len(), last_news(world, owner, host));
         let was_stored =
             claims.get(&(client, service, host)).is_some_and(|old| old.connection == connection && old.stored.1);
         let is_stored = was_stored || (world.hosts[owner].paused == 0 && at + 2 * DUTY_PERIOD < world.now);
-        let stored = (world.hosts[owner].life, is_stored);
-        claims.insert((client, service, host), Shown { connection, owner, revision, life, wipes, stored, heard });
+        let stored = (world.hosts[owner].incarnation, is_stored);
+        claims
+            .insert((client, service, host), Shown { connection, owner, revision, incarnation, wipes, stored, heard });
         return None;
     }
     if !shown && !world.plan.wild && is_known_by_another(world, owner, host, at, publisher.kind.lease()) {

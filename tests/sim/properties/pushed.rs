@@ -37,10 +37,11 @@ impl Pushed {
                     self.shown.remove(&(host, of));
                     continue;
                 };
-                let life = world.hosts[host].life;
-                let (known, last, since) = self.shown.entry((host, of)).or_insert_with(|| (life, hosts.clone(), now));
-                if *last != hosts || *known != life {
-                    (*known, *last, *since) = (life, hosts, now);
+                let incarnation = world.hosts[host].incarnation;
+                let (known, last, since) =
+                    self.shown.entry((host, of)).or_insert_with(|| (incarnation, hosts.clone(), now));
+                if *last != hosts || *known != incarnation {
+                    (*known, *last, *since) = (incarnation, hosts, now);
                 }
             }
         }

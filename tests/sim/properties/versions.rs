@@ -52,8 +52,8 @@ impl Versions {
                 states[connection.host].as_ref().filter(|_| same)
             });
             for (host, state) in states.iter().enumerate() {
-                let key = (host, world.hosts[host].life, id.clone());
-                // A node without members keeps no tombstones. It may have got members since the last look.
+                let key = (host, world.hosts[host].incarnation, id.clone());
+                // A node without members keeps no tombstones. It may have got members since the last check.
                 let was_alone = world.hosts[host].alone_until > looked;
                 let Some(state) = state else {
                     let forgotten = self.newest.get(&key).is_some_and(|(_, since, _)| world.now - since >= REMEMBERED);

@@ -25,7 +25,7 @@ impl Moves {
 
 #[derive(Default)]
 pub struct Watchers {
-    /// Each with its host, and the life of the process there.
+    /// Each with its host, and the incarnation of the process there.
     all: Vec<((usize, u32), Watched)>,
     pub moves: Moves,
 }
@@ -36,13 +36,13 @@ impl Watchers {
             let scope = |name| WatchScope::parse("", "", name).expect("legal");
             self.all = WATCHED.map(|name| ((0, 0), Watched::new(scope(name)))).into();
         }
-        for (number, ((host, life), watched)) in self.all.iter_mut().enumerate() {
+        for (number, ((host, incarnation), watched)) in self.all.iter_mut().enumerate() {
             let serves = |host: &Host| host.paused == 0 && host.serves();
-            let is_there = serves(&world.hosts[*host]) && world.hosts[*host].life == *life;
+            let is_there = serves(&world.hosts[*host]) && world.hosts[*host].incarnation == *incarnation;
             if !is_there || (looks + number as u64).is_multiple_of(STAYS) {
                 let others = (1..=world.hosts.len()).map(|step| (*host + step) % world.hosts.len());
                 let Some(next) = others.into_iter().find(|host| serves(&world.hosts[*host])) else { continue };
-                (*host, *life) = (next, world.hosts[next].life);
+                (*host, *incarnation) = (next, world.hosts[next].incarnation);
                 let resets = watched.resets;
                 let views = world.hosts[next].reader().expect("it serves").views();
                 watched.resume(views);

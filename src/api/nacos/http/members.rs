@@ -264,7 +264,7 @@ mod tests {
             owns: 0,
             behind: 0,
             verified: None,
-            has_all: None,
+            replicas_verified: None,
         };
         let others = [
             other("n3:1", MemberState::Up, Phase::Serving, Some(30)),

@@ -27,7 +27,7 @@ const OVERRIDDEN: u16 = 4;
 /// The longest pause of a caller between two requests, in milliseconds.
 const PAUSE: u64 = 60;
 /// Every request must be answered within this time. It covers a strong read followed by a write.
-const PATIENCE: Duration = Duration::from_millis(5_200);
+const ANSWER_TIMEOUT: Duration = Duration::from_millis(5_200);
 
 /// What all callers share.
 pub(super) struct Callers {
@@ -101,7 +101,7 @@ impl Callers {
                 Err(_) => Answer::NotDone("the node ended".into()),
             };
             self.trace.note(&format!("caller {caller} asked {name} for {key} {operation:?}: {answer:?}"));
-            assert!(self.trace.now() - asked < PATIENCE, "{name} answered too late");
+            assert!(self.trace.now() - asked < ANSWER_TIMEOUT, "{name} answered too late");
             if !self.record(caller, key, operation, &answer, asked) {
                 caller = self.histories.caller();
             }

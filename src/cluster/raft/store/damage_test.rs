@@ -10,7 +10,7 @@ use super::{
 };
 use crate::raft::types::LogId;
 
-const PATIENCE: Duration = Duration::from_secs(3);
+const SHORT_OPEN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Fills a store in a new directory and closes it.
 async fn used() -> (tempfile::TempDir, std::path::PathBuf) {
@@ -27,7 +27,7 @@ async fn used() -> (tempfile::TempDir, std::path::PathBuf) {
 }
 
 fn damage(store_dir: &Path) -> String {
-    match Store::open_within(store_dir, PATIENCE) {
+    match Store::open_within(store_dir, SHORT_OPEN_TIMEOUT) {
         Ok(_) => panic!("opens"),
         Err(error) => {
             assert!(matches!(error, StoreError::Damaged { .. } | StoreError::Stuck { .. }), "{error}");
@@ -143,7 +143,7 @@ async fn a_flipped_bit_is_noticed_or_harmless() {
     let live = whole.windows(9).rposition(|bytes| bytes == b"10.0.0.42").expect("is in the log");
     for at in [live, length / 7, length / 3, length / 2] {
         flip(&path, at);
-        match Store::open_within(&store_dir, PATIENCE) {
+        match Store::open_within(&store_dir, SHORT_OPEN_TIMEOUT) {
             Ok(store) => {
                 let found = store.log().try_get_log_entries(0..).await.expect("reads");
                 assert!(found.len() == 200, "{} of 200 with byte {at} of {length}", found.len());
