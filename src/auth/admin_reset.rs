@@ -40,7 +40,8 @@ pub fn request_admin_reset(data: &Path, user: &str, password: &str) -> anyhow::R
 }
 
 impl Authorizer {
-    /// Applies each request of [`request_admin_reset`] in this data directory. Never returns.
+    /// Polls the data directory every 2 s for the file that `request_admin_reset` leaves there, and resets that admin's
+    /// password through Raft. A failure is logged and retried. Never returns.
     pub async fn apply_admin_resets(self: Arc<Self>, data: PathBuf) {
         let file = data.join(FOLDER).join(NAME);
         loop {

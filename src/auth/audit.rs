@@ -129,6 +129,7 @@ pub struct AuditTrail {
 struct UnwrittenEntries(Arc<AuditTrail>, Vec<AuditEntry>);
 
 impl Drop for UnwrittenEntries {
+    /// Appends the entries to the audit trail, which blocks on the disk. A failure is only logged.
     fn drop(&mut self) {
         if let Err(error) = self.0.append(std::mem::take(&mut self.1)) {
             tracing::error!(%error, "cannot write the audit trail; changes are missing there");
@@ -137,7 +138,7 @@ impl Drop for UnwrittenEntries {
 }
 
 impl AuditTrail {
-    /// The trail in this data directory.
+    /// Creates the audit trail whose files are in the data directory `dir`. No file is opened yet.
     pub(crate) fn new(dir: &Path) -> Arc<Self> {
         Arc::new(Self { dir: dir.to_owned(), file_bytes: FILE_BYTES, writing: Mutex::new(()) })
     }
@@ -277,7 +278,7 @@ fn fair_share(mut sizes: Vec<u64>, mut room: u64) -> u64 {
 }
 
 /// Returns `(before, after)` without the top-level members that are equal in both. Unless both are JSON objects, they
-/// are returned unchanged.
+/// are returned unchanged. So an audit entry stores only what a request has changed.
 pub fn differences(before: Value, after: Value) -> (Value, Value) {
     match (before, after) {
         (Value::Object(mut before), Value::Object(mut after)) => {

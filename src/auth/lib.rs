@@ -173,7 +173,8 @@ impl Authorizer {
         Ok(Self::random_key()?[..12].iter().map(|byte| format!("{byte:02x}")).collect())
     }
 
-    /// The authorizer of a node with this data directory.
+    /// Creates the authorizer of a node. `data` is the data directory, which holds the audit trail. Fails if the system
+    /// has no random numbers.
     pub fn new(
         mode: AuthMode,
         runtime: Arc<Runtime>,
@@ -196,7 +197,7 @@ impl Authorizer {
         })
     }
 
-    /// Whether permissions are needed.
+    /// Whether authentication is off, only observed, or enforced on this node.
     pub fn mode(&self) -> AuthMode {
         self.mode
     }
@@ -211,14 +212,16 @@ impl Authorizer {
         self.mode != AuthMode::On || self.rules().has_admin()
     }
 
-    /// Completes when [`Authorizer::is_ready`].
+    /// Waits until authentication lets clients use this node: returns at once if it is not enforced, and otherwise when
+    /// an admin exists.
     pub async fn ready(&self) {
         // The sender lives as long as `self`.
         let _ = self.changes.subscribe().wait_for(|()| self.is_ready()).await;
     }
 
-    /// Finds out who sends a request from this address. Wrong credentials make an anonymous principal, whose refusals
-    /// say why.
+    /// Checks the token or the password of a request from `address`, and returns its sender. Never fails: missing or
+    /// wrong credentials give an anonymous principal, and the reason is reported when an operation is refused. While
+    /// authentication is off, nothing is checked and every sender is trusted.
     pub async fn authenticate(self: &Arc<Self>, credentials: Credentials<'_>, address: IpAddr) -> Principal {
         match credentials {
             Credentials::Password { user, password } if self.mode != AuthMode::Off => {
@@ -229,8 +232,9 @@ impl Authorizer {
         }
     }
 
-    /// Like [`Authorizer::authenticate`], but synchronous. It checks only tokens; a password counts as missing
-    /// credentials.
+    /// Checks the token of a request from `address` without waiting, and returns its sender. A missing, invalid or
+    /// revoked token gives an anonymous principal, and so does a password. While authentication is off, every sender is
+    /// trusted.
     pub fn authenticate_token(self: &Arc<Self>, credentials: Credentials<'_>, address: IpAddr) -> Principal {
         self.principal(address, || {
             let Credentials::Token(token) = credentials else { return Err(AuthError::NoLogin) };
@@ -335,7 +339,8 @@ impl Authorizer {
         Ok(IssuedToken { token, is_admin: rules.is_admin(user) })
     }
 
-    /// Hashes a new password, and returns the record of the user without storing it. The work is charged to `by`.
+    /// Hashes a new password, and returns the record of the user without storing it. Hashing waits for the turn of the
+    /// sender `by`, and fails with `Busy` after a long wait. Also fails if the password is empty or too long.
     pub async fn user_with(&self, name: &str, password: &str, by: &Principal) -> Result<User, PasswordError> {
         Ok(User::new(name, &self.passwords.hash(by.party(), password).await?))
     }

@@ -50,7 +50,8 @@ impl From<getrandom::Error> for PasswordError {
     }
 }
 
-/// Refuses a password that is too short to be set by a person.
+/// Refuses a new password with fewer than 8 characters. Roster's own API and commands check this; the Nacos API accepts
+/// shorter passwords.
 pub fn check_new_password(password: &str) -> Result<(), PasswordError> {
     if password.chars().count() < PASSWORD_CHARACTERS { Err(PasswordError::Short) } else { Ok(()) }
 }
@@ -202,7 +203,8 @@ pub(crate) fn hash_password(password: &str) -> Result<String, PasswordError> {
     hashed.map(|hash| hash.to_string()).map_err(|error| PasswordError::System(error.to_string()))
 }
 
-/// Whether a password has this hash, from argon2 or, for users from Nacos, bcrypt.
+/// Whether `password` matches the stored `hash`, which is from Argon2 or, for users from Nacos, from bcrypt. False for
+/// a malformed hash. Blocks for tens of milliseconds.
 fn matches_hash(password: &str, hash: &str) -> bool {
     if hash.starts_with("$2") {
         return bcrypt::verify(password, hash).unwrap_or_default();

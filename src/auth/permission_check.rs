@@ -84,13 +84,15 @@ impl Principal {
         Self { is_interactive: agent.starts_with("Mozilla/") || agent.starts_with(COMMAND_LINE_AGENT), ..self }
     }
 
-    /// Whether the sender may read or change some services or configs of a namespace. Without a namespace: of any.
+    /// Whether the sender may perform `action` on at least a part of the services or configs (`kind`) in `namespace`,
+    /// or in any namespace for `None`. This decides what to show or offer; it does not authorize an operation.
     pub fn may_some(&self, action: Action, kind: ResourceKind, namespace: Option<&str>) -> bool {
         let permits = |one: &Permission| one.action.includes(action) && one.resource.touches(kind, namespace);
         self.is_admin() || self.user().is_some_and(|user| self.authorizer.rules().permissions_of(&user).any(permits))
     }
 
-    /// [`Principal::may_some`] for reading.
+    /// Whether the sender may read at least a part of the services or configs (`kind`) in `namespace`, or in any
+    /// namespace for `None`. For hiding namespaces and pages in which the sender could see nothing.
     pub fn reads_some(&self, kind: ResourceKind, namespace: Option<&str>) -> bool {
         self.may_some(Action::Read, kind, namespace)
     }
@@ -110,7 +112,7 @@ impl Principal {
         (!self.is_restricted() || self.decide(operation, &value).is_ok()).then_some(Authorized { value })
     }
 
-    /// Whether the sender may see a service.
+    /// Whether the sender may see a service and subscribe to it. Records no refusal, so it suits filtering lists.
     pub fn may_read(&self, service: &ServiceKey) -> bool {
         self.filter(OperationId::Subscribe, service).is_some()
     }
@@ -183,7 +185,8 @@ impl Principal {
         self.address
     }
 
-    /// Which services the sender may see.
+    /// Which services the sender may see, as a filter for queries: all if permissions are not enforced for the sender,
+    /// none without a login, and otherwise those that its user may read.
     pub fn visibility(&self) -> Visibility {
         if self.is_restricted() {
             self.user().map_or(Visibility::Nothing, Visibility::User)
@@ -285,7 +288,7 @@ impl Principal {
         Requester { address: self.address, user: self.user() }
     }
 
-    /// The sender as the author of a config that changes now.
+    /// Builds the record of who changes a config: the sender's user and address, and the current wall clock time.
     pub fn author(&self) -> ChangedBy {
         ChangedBy::new(self.authorizer.runtime.clock().now().wall, self.user(), self.address)
     }
@@ -294,7 +297,8 @@ impl Principal {
 /// Configs above this size gain nothing from sharing a write to the disk.
 const LARGE_CONFIG_BYTES: usize = 128 << 10;
 
-/// The size of the config content that a proposal publishes. 0 for all other proposals.
+/// The size of the config content that a proposal publishes. 0 for all other proposals. It decides how many slots of
+/// the sender's quota the proposal takes, and whether it waits for the sender's other large configs.
 fn config_bytes(proposal: &Proposal) -> usize {
     match proposal {
         Proposal::Config(ConfigOperation::Publish { config, .. }) => config.content.len(),

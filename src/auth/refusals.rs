@@ -49,7 +49,8 @@ fn user(why: &AuthError) -> Option<CompactString> {
     if let AuthError::Denied(user) = why { Some(user.clone()) } else { None }
 }
 
-/// Forgets the oldest refusal of the caller that has the most. Returns its address and its user.
+/// Frees one place in the full table: forgets the oldest refusal of the caller that has the most, so that one caller
+/// cannot push out the refusals of others. Returns the address and the user of that caller.
 fn make_room(all: &mut BTreeMap<RefusalKey, Refusal>) -> Option<(IpAddr, Option<CompactString>)> {
     let mut callers = BTreeMap::new();
     for (kind, refusal) in &*all {
@@ -64,7 +65,9 @@ fn make_room(all: &mut BTreeMap<RefusalKey, Refusal>) -> Option<(IpAddr, Option<
 }
 
 impl Refusals {
-    /// Remembers a refusal, and logs it if it is new or was not logged for a while.
+    /// Counts a refused request together with equal earlier ones, for operators and the audit trail. Logs it the first
+    /// time, and then at most once a minute. If the table is full, an old refusal is forgotten, and the new refusals of
+    /// the caller that has filled the table are not logged at first.
     pub(super) fn note(
         &self,
         now: Now,

@@ -56,7 +56,8 @@ struct Claims {
     sid: u64,
 }
 
-/// Issues a token for a user. `now` is the wall clock time in milliseconds since 1970.
+/// Signs a JWT for the user of `session` with the current key. It is valid for `LIFETIME` seconds from `now`, the wall
+/// clock time in milliseconds since 1970. `nonce` distinguishes it from the user's other tokens.
 pub(crate) fn issue(keys: &TokenKeys, session: &Session, nonce: u64, now: Millis) -> Result<String, TokenError> {
     install_hmac();
     let claims = Claims { sub: session.user.clone(), exp: now / 1_000 + LIFETIME, pwd: session.password, sid: nonce };
@@ -84,7 +85,8 @@ struct TokenCache {
 }
 
 impl VerifiedTokens {
-    /// Like [`verify`], but answers from the cache if the token was verified before with the same keys.
+    /// Checks the signature and the expiry of a token, and returns its session. A valid token is cached until it
+    /// expires or the keys change. The caller must still check whether the session was revoked.
     pub(super) fn verify(&self, keys: &Arc<TokenKeys>, token: &str, now: Millis) -> Result<Session, TokenError> {
         {
             let mut verified = self.0.lock();
@@ -116,7 +118,7 @@ pub fn verify(keys: &TokenKeys, token: &str, now: Millis) -> Result<(Session, Mi
     let earlier = keys.previous.iter().filter(|(_, until)| *until > now).map(|(key, until)| (key, *until));
     let mut validation = Validation::new(Algorithm::HS256);
     validation.algorithms = vec![Algorithm::HS256, Algorithm::HS384, Algorithm::HS512];
-    // The time is an argument here, and the library would read the clock.
+    // The time is an argument here, and `jsonwebtoken` would read the clock.
     validation.validate_exp = false;
     for (key, until) in [(&keys.current, Millis::MAX)].into_iter().chain(earlier) {
         match jsonwebtoken::decode::<Claims>(token, &DecodingKey::from_secret(key), &validation) {
@@ -134,8 +136,8 @@ pub fn verify(keys: &TokenKeys, token: &str, now: Millis) -> Result<(Session, Mi
     Err(TokenError::Invalid)
 }
 
-/// Lets the library sign with `ring`, which TLS uses as well. Its own features would add crates for algorithms that
-/// nobody needs here.
+/// Makes the crate `jsonwebtoken` sign and verify tokens with `ring`, which TLS uses as well. The crate's own providers
+/// would add dependencies for algorithms that nobody needs here. Only the first call has an effect.
 fn install_hmac() {
     static PROVIDER: CryptoProvider = CryptoProvider {
         signer_factory: |algorithm, key| Ok(Box::new(Hmac::new(*algorithm, key.as_bytes())?)),
@@ -155,6 +157,7 @@ struct Hmac {
 }
 
 impl Hmac {
+    /// Prepares an HMAC key for signing and verifying JWTs. Fails unless the algorithm is HS256, HS384 or HS512.
     fn new(algorithm: Algorithm, key: &[u8]) -> Result<Self, Error> {
         let hash = match algorithm {
             Algorithm::HS256 => hmac::HMAC_SHA256,

@@ -134,6 +134,7 @@ struct BeatWorker {
 }
 
 impl LoopWorker for BeatWorker {
+    /// Sends a heartbeat for the next of this worker's instances. Fails if the server does not know the instance.
     async fn step(&mut self) -> Result<(), CallError> {
         let ask = (self.ask)(&self.all[self.next % self.all.len()]);
         self.next += self.step;
@@ -155,8 +156,8 @@ impl BeatSchedule {
         self.begin + self.interval.mul_f64(number as f64 / instances as f64)
     }
 
-    /// Sends beats until the end. Latencies are measured from when a beat was due, so a slow server cannot hide its
-    /// delays.
+    /// Sends each heartbeat of `worker` when it is due, until the schedule ends. Returns the latencies, and counts
+    /// failures in `tally`. Latencies are measured from when a beat was due, so a slow server cannot hide its delays.
     async fn keep(self, mut worker: BeatWorker, tally: Arc<CallCounters>) -> Latencies {
         let mut own = latencies();
         loop {

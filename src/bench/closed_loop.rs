@@ -49,6 +49,7 @@ pub struct RunLength {
 }
 
 impl GrpcLoad {
+    /// Fails if `--connections` or `--in-flight` is 0.
     pub fn check(&self) -> Result<()> {
         ensure!(self.connections > 0 && self.in_flight > 0, "--connections and --in-flight must be at least 1");
         Ok(())
@@ -57,6 +58,7 @@ impl GrpcLoad {
 
 /// Makes one call after the other.
 pub(crate) trait LoopWorker: Send + 'static {
+    /// Makes one call to the server and checks the response. The time that this takes is the latency of one operation.
     fn step(&mut self) -> impl Future<Output = Result<(), CallError>> + Send;
 }
 

@@ -69,6 +69,7 @@ impl HttpQueryWorker {
 }
 
 impl LoopWorker for HttpQueryWorker {
+    /// Queries the service once. Fails unless the list has the expected number of instances.
     async fn step(&mut self) -> Result<(), CallError> {
         check_count(&self.service, read(&mut self.caller, &self.service, false).await?, self.hosts)
     }

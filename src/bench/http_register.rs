@@ -64,6 +64,8 @@ struct HttpRegisterWorker {
 }
 
 impl LoopWorker for HttpRegisterWorker {
+    /// Registers the next instance of this worker's cycle. Its metadata changes with each round, unless `--same` is
+    /// given.
     async fn step(&mut self) -> Result<(), CallError> {
         let ask = self.cycle.next(!self.same).register();
         self.caller.write(ask).await

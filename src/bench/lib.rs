@@ -125,7 +125,8 @@ impl Workload {
         }
     }
 
-    /// Runs the workload. Some workloads have several runs, each of another size.
+    /// Runs this workload against the servers of `session`, or against nodes that it starts itself. Returns one result,
+    /// except that `persist` has one for each number of writers, and `scale` and `fleet` have one for each binary.
     async fn run(&self, session: &BenchSession) -> Result<Vec<RunResult>> {
         let run = match self {
             Self::Persist(args) => return persist::run(session, args).await,
@@ -144,7 +145,8 @@ impl Workload {
     }
 }
 
-/// Runs the workload and prints the report. The exit code is a failure if the server made a mistake.
+/// Runs `roster bench`, and prints the report. The exit code is a failure if a call failed, an answer was wrong,
+/// something was lost, or a check of `overload` did not pass.
 pub fn run(args: BenchArgs) -> LocalBoxFuture<'static, Result<ExitCode>> {
     Box::pin(execute(args))
 }

@@ -64,7 +64,7 @@ pub(crate) enum SubscriberNodes {
 }
 
 impl SubscriberNodes {
-    /// Returns the node of a subscriber. The publisher is on the first node.
+    /// The index of the node that `subscriber` connects to, in a cluster of `nodes` nodes. The publisher is on node 0.
     fn node(self, subscriber: usize, nodes: usize) -> usize {
         match self {
             Self::AllNodes => subscriber % nodes,
@@ -170,7 +170,8 @@ impl Inbox {
         arrivals
     }
 
-    /// Takes all pushes, once there are `wanted` or at `until`.
+    /// Waits until the inbox has `wanted` pushes, at most until `until`. Then removes and returns all its pushes, each
+    /// with the index of its subscriber.
     async fn take(&self, wanted: usize, until: time::Instant) -> Vec<(usize, ReceivedPush)> {
         self.wait_for(wanted, until).await;
         std::mem::take(&mut *self.arrived.lock())
@@ -296,6 +297,7 @@ impl Bystander {
         Ok(this)
     }
 
+    /// Forgets the slowest registration so far, so that each round is measured on its own.
     fn reset(&self) {
         self.slowest.send_replace(Duration::ZERO);
     }
@@ -330,7 +332,8 @@ fn shows(session: &BenchSession, push: &ReceivedPush, change: &ListedInstance, i
     shows
 }
 
-/// Waits until no push has arrived for a second. Fails if pushes still arrive after [`WAIT_FOR_QUIET`].
+/// Waits until no client of the session has got a push for a second, so that the pushes for new subscriptions are not
+/// measured. Fails if pushes still arrive after `WAIT_FOR_QUIET`.
 pub(crate) async fn quiet(session: &BenchSession) -> Result<()> {
     let deadline = Instant::now() + WAIT_FOR_QUIET;
     loop {

@@ -46,12 +46,13 @@ struct GrpcQueryWorker {
 }
 
 impl LoopWorker for GrpcQueryWorker {
+    /// Queries the service once. Fails unless the list has the expected number of instances.
     async fn step(&mut self) -> Result<(), CallError> {
         check_count(&self.service, self.client.query(&self.service).await?.hosts.len(), self.hosts)
     }
 }
 
-/// Checks the number of instances that a query found.
+/// Fails with a wrong answer unless a query of `service` has `found` exactly the `expected` number of instances.
 pub(crate) fn check_count(service: &str, found: usize, expected: usize) -> Result<(), CallError> {
     if found == expected {
         return Ok(());

@@ -48,6 +48,7 @@ struct GrpcRegisterWorker {
 }
 
 impl LoopWorker for GrpcRegisterWorker {
+    /// Registers this worker's instance again with a new version in its metadata, so that each call is a real change.
     async fn step(&mut self) -> Result<(), CallError> {
         self.version += 1;
         // All versions have seven digits, so that all requests have the same size.

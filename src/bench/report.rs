@@ -20,7 +20,8 @@ pub fn latencies() -> Latencies {
     Histogram::new_with_bounds(1, HOUR_IN_MICROS, 3).expect("one microsecond to one hour is a valid range")
 }
 
-/// Adds a latency.
+/// Adds `took` to the histogram, in microseconds. Values outside of one microsecond to one hour count as the nearest
+/// limit.
 pub fn record(latencies: &mut Latencies, took: Duration) {
     latencies.saturating_record(u64::try_from(took.as_micros()).unwrap_or(HOUR_IN_MICROS).max(1));
 }
@@ -97,7 +98,8 @@ impl Percentiles {
 }
 
 impl RunResult {
-    /// Creates the results. `usage` must cover the same time as `ops`.
+    /// Creates the result of a run with `ops` operations, with the CPU time and memory from `usage`, and the failures
+    /// that `tally` has counted so far. `usage` must cover the same time as `ops`.
     pub fn new(server: &str, ops: u64, usage: &ResourceUsage, tally: &CallCounters) -> Self {
         let seconds = usage.elapsed.as_secs_f64();
         let (errors, wrong, lost) = tally.failures();
@@ -143,6 +145,7 @@ impl RunResult {
         self
     }
 
+    /// Sets the percentiles of the run's main latency from this histogram. An empty histogram leaves them out.
     pub(crate) fn with_latencies(mut self, latencies: &Latencies) -> Self {
         self.latency_us = Percentiles::of(latencies);
         self
@@ -207,6 +210,7 @@ impl RunResult {
 }
 
 impl BenchReport {
+    /// Creates the report, and computes the ratios of each later run to the first run.
     pub(crate) fn new(workload: &'static str, runs: Vec<RunResult>) -> Self {
         let ratios = runs.split_first().map(|(first, rest)| rest.iter().map(|run| ratios(first, run)).collect());
         Self { workload, runs, ratios: ratios.unwrap_or_default(), goals: &[] }
@@ -227,6 +231,7 @@ impl BenchReport {
         Ok(())
     }
 
+    /// A failure if any run had a failed call, a wrong answer or a loss. Missed goals do not count.
     pub(crate) fn exit_code(&self) -> ExitCode {
         if self.runs.iter().any(RunResult::failed) { ExitCode::FAILURE } else { ExitCode::SUCCESS }
     }
@@ -280,7 +285,8 @@ fn ratios(first: &RunResult, run: &RunResult) -> Map<String, Value> {
         .collect()
 }
 
-/// A value as text for people, with a unit that fits its size.
+/// Formats a value for the table. `name` tells whether it is in microseconds (`_us` at the end) or in bytes (`bytes`).
+/// Such values get a unit that fits their size.
 fn shown(name: &str, value: f64) -> String {
     if name.ends_with("_us") {
         return match value {

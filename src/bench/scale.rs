@@ -64,7 +64,8 @@ pub struct ScaleWorkload {
     dir: Option<PathBuf>,
 }
 
-/// Does one run for each binary. It starts its own nodes, and uses only the timeout of the session.
+/// Runs `roster bench scale`: starts a temporary node, fills it with instances, and measures what a few changes cost.
+/// Returns one result for each binary, first that of `--against`. The servers of `session` are not used.
 pub async fn run(session: &BenchSession, args: &ScaleWorkload) -> Result<Vec<RunResult>> {
     ensure!(args.connections > 0 && args.services > 0, "--connections and --services must be at least 1");
     ensure!(args.instances_per_connection > 0, "--instances-per-connection must be at least 1");

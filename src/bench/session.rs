@@ -70,7 +70,8 @@ impl BenchTarget {
 }
 
 impl BenchNode {
-    /// Parses `host[:port]` with the main port.
+    /// Parses `host[:port]`, where the port is the main port and 8848 by default, and derives the gRPC endpoint from
+    /// it.
     fn parse(server: &str, timeout: Duration) -> Result<Self> {
         let (host, port) = match server.rsplit_once(':') {
             Some((host, port)) if !host.ends_with(':') => {
@@ -107,14 +108,16 @@ impl BenchSession {
         Self { target, tally: Arc::default(), progress, id: format!("{millis:011x}"), _node: None }
     }
 
-    /// Creates the next run against the same servers, with new counters and service names.
+    /// Creates a session for another run against the same servers, with new counters. `run` becomes part of its service
+    /// names, so each run needs another number.
     pub fn again(&self, run: usize) -> Self {
         let target = self.target.clone();
         let progress = self.progress.clone();
         Self { target, tally: Arc::default(), progress, id: format!("{}-{run}", self.id), _node: None }
     }
 
-    /// Creates the next run against a node that was just started, and returns it with a client of that node.
+    /// Creates a session for another run against the temporary `node`, and waits until that node accepts a client.
+    /// Returns the session, which stops the node when it is dropped, and the client. Fails after `START`.
     pub(crate) async fn with_node(&self, run: usize, node: TemporaryCluster) -> Result<(Self, NacosClient)> {
         let target = BenchTarget::parse(&node.addresses(), node.pids(), self.target.timeout)?;
         let session = Self { target, _node: Some(node), ..self.again(run) };
@@ -131,8 +134,8 @@ impl BenchSession {
         }
     }
 
-    /// Logs in with the credentials in `ROSTER_LOGIN`, and stores the token for later connections to all nodes. Does
-    /// nothing without credentials.
+    /// Logs in with the credentials from the environment (`ROSTER_LOGIN`, or else `ROSTER_ADMIN_PASSWORD`), and stores
+    /// the token for later connections to all nodes. Does nothing without credentials.
     pub async fn log_in(&mut self) -> Result<()> {
         let Some((user, password)) = login_of_commands() else { return Ok(()) };
         let answer = HttpCaller::new(self, 0).call(message::login(&user, &password)).await.context("cannot log in")?;
@@ -174,8 +177,8 @@ impl BenchSession {
         Ok(NacosClient::connect(&self.target.node(0).address, Arc::clone(&self.tally), ignore_pushes()).await?)
     }
 
-    /// Opens connections, spread over all nodes. Fails if one of them fails, because fewer clients would be another
-    /// workload.
+    /// Connects `count` gRPC clients, spread over all nodes. `on_push` gives the push callback for each index. Fails if
+    /// any connection fails, because fewer clients would be another workload.
     pub(crate) async fn connect_all(
         &self,
         count: usize,
@@ -184,8 +187,8 @@ impl BenchSession {
         self.connect_to(count, |index| self.target.node(index), on_push).await
     }
 
-    /// Opens `count` connections, and returns them in order. `node` and `on_push` give the node and the push callback
-    /// for each index.
+    /// Connects `count` gRPC clients, and returns them in the order of their indices. `node` and `on_push` give the
+    /// node and the push callback for each index. Fails if any connection fails.
     pub(crate) async fn connect_to<'a>(
         &self,
         count: usize,
@@ -223,7 +226,8 @@ impl BenchSession {
         }
     }
 
-    /// The results of `ops` operations. `usage` must cover the same time.
+    /// Creates the result of this run, with `ops` operations and the failures that the session has counted so far.
+    /// `usage` must cover the same time as `ops`.
     pub(crate) fn result(&self, ops: u64, usage: &ResourceUsage) -> RunResult {
         RunResult::new(&self.target.name, ops, usage, &self.tally)
     }

@@ -82,7 +82,7 @@ impl BlockerKind {
         }
     }
 
-    /// A difference that causes this blocker.
+    /// Builds a difference of this kind for the report of a bridge. `text` tells the operator what the case is.
     pub(crate) fn because(self, text: impl fmt::Display) -> Difference {
         Difference { blocker: Some(self), text: text.to_string() }
     }
@@ -102,7 +102,8 @@ pub struct Blocker {
 }
 
 impl Blocker {
-    /// A blocker of `count` cases, which names the first of `examples`. None if there are no cases.
+    /// Builds a blocker that counts `count` cases and names at most `EXAMPLES` of them. Its `steps` are empty, for the
+    /// caller to fill in. None if there are no cases.
     pub fn new(kind: BlockerKind, count: usize, examples: impl IntoIterator<Item = String>) -> Option<Self> {
         (count > 0).then(|| Self {
             kind,

@@ -31,13 +31,15 @@ pub enum KubernetesScopeError {
 }
 
 impl KubernetesScope {
-    /// The namespaces of Kubernetes to watch, or only `*`.
+    /// The namespaces of Kubernetes that the bridge must watch. If the setting has `*`, that is the only entry, because
+    /// it covers all others.
     pub fn watched(&self) -> Vec<&str> {
         if self.0.contains_key(ALL) { vec![ALL] } else { self.0.keys().map(String::as_str).collect() }
     }
 
     /// The namespace of Roster for a Service in the Kubernetes namespace `source`, unless an annotation names another.
-    /// It is the first mapped namespace, or else the namespace with the same name.
+    /// It is the first mapped namespace other than `*`, or else the namespace with the same name (`public` for
+    /// `default`).
     pub fn default_target<'a>(&'a self, source: &'a str) -> &'a str {
         let namesake = if source == "default" { DEFAULT_NAMESPACE } else { source };
         self.targets(source).find(|target| *target != ALL).unwrap_or(namesake)
@@ -57,6 +59,8 @@ impl KubernetesScope {
 impl FromStr for KubernetesScope {
     type Err = KubernetesScopeError;
 
+    /// Parses the setting, such as `shop,pay=prod+test`. An empty text means no bridge. Any other text fails in a build
+    /// without the feature `kubernetes`.
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let mut scope = Self::default();
         if text.is_empty() {

@@ -54,12 +54,13 @@ pub struct Bridges {
 }
 
 impl Bridges {
-    /// No bridge runs until [`Bridges::run`] is called.
+    /// Creates the supervisor of this node's bridges. No bridge runs until [`Bridges::run`] is called.
     pub fn new(connections: Arc<Connections>, group: Arc<dyn Consensus>) -> Arc<Self> {
         Arc::new(Self { connections, group, running: Mutex::default() })
     }
 
-    /// The origins that have not ended, by name.
+    /// The registries from which the cluster imports now (Nacos, sites, Kubernetes), sorted by name. Origins that have
+    /// ended are left out.
     pub fn origins(&self) -> Vec<Origin> {
         let all = self.connections.runtime().reader().origins();
         all.values().filter(|origin| origin.settings.is_some()).cloned().collect()
@@ -70,7 +71,7 @@ impl Bridges {
         self.connections.runtime().reader().origins().get(name).filter(|origin| origin.settings.is_some()).cloned()
     }
 
-    /// The names of all sites that are linked, or have been.
+    /// The names of all sites that are linked or have been, so that the metrics of an unlinked site can be set to 0.
     pub fn site_names(&self) -> Vec<CompactString> {
         self.connections.runtime().reader().origins().keys().filter(|name| Origin::is_site(name)).cloned().collect()
     }
@@ -103,7 +104,8 @@ impl Bridges {
         })
     }
 
-    /// Whether the registry has instances that were imported from this origin. False while the node is still loading.
+    /// Whether the registry has instances that were imported from this origin. False while this node may lack committed
+    /// data, for example during its start.
     pub fn has_imports(&self, name: &str) -> bool {
         self.connections.runtime().reader().complete().is_ok_and(|views| views.has_imports(name))
     }

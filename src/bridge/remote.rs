@@ -203,7 +203,8 @@ impl RemoteServer {
         Ok(Self { url, pacer, tls, http, agent, login, login_path, token: Mutex::default() })
     }
 
-    /// One HTTP/2 connection. It never reconnects, so an answer over it proves that the server has not restarted.
+    /// Opens one HTTP/2 connection to `url` for gRPC. The channel never reconnects, so an answer over it proves that
+    /// the server has not restarted.
     pub(super) async fn channel(&self, url: &ServerUrl) -> Result<Channel, BridgeError> {
         let connect = async {
             let uri: Uri = url.root().parse()?;
@@ -290,7 +291,8 @@ impl RemoteServer {
         BridgeError::Refused { request: request.to_owned(), code, message: message.trim().chars().take(900).collect() }
     }
 
-    /// Sends a request with the login. Returns the JSON of the response without its envelope, or null for an empty one.
+    /// Sends a rate-limited HTTP request, after logging in if needed. Returns the JSON of the response without its
+    /// `{code, data}` envelope, or null for an empty body. Fails on an error status, or an error code in the envelope.
     pub(super) async fn call(&self, method: Method, path: &str, params: &[(&str, &str)]) -> Result<Value, BridgeError> {
         let (status, body) = self.exchange(method, path, params, self.token().await?.as_deref()).await?;
         let refusal = || self.refusal(path, status.as_u16().into(), &String::from_utf8_lossy(&body));
@@ -324,7 +326,8 @@ pub(super) async fn with_timeout<T>(
     answer.map_err(|error| BridgeError::Unreachable(format!("cannot reach {server}: {error:#}")))
 }
 
-/// Reads the data of the response from `path`.
+/// Deserializes the JSON data of a response. If it has the wrong shape, the error is `Malformed` and names `path`, the
+/// path of the request.
 pub(super) fn parse<T: DeserializeOwned>(path: &str, data: Value) -> Result<T, BridgeError> {
     serde_json::from_value(data).map_err(|error| BridgeError::Malformed(format!("{path}: {:.200}", error.to_string())))
 }

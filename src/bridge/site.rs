@@ -37,7 +37,8 @@ pub fn verify<'a>(mark: &'a str, link: &'a SiteLink) -> BoxFuture<'a, Result<(),
     })
 }
 
-/// Imports a site's instances from one of its nodes, and moves on to the next after each failure. Never completes.
+/// Imports a site's instances from one of its nodes, and moves on to the next after each failure, resuming at the last
+/// revision. Never completes, unless the link has no URL.
 pub(super) async fn run(task: &BridgeTask, link: &SiteLink) {
     let mut revision = String::new();
     for url in link.remote.urls.iter().cycle() {

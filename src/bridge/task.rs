@@ -157,15 +157,18 @@ impl BridgeTask {
         self.connections.runtime()
     }
 
+    /// All services in this node's registry, without a check that the node has loaded all data.
     pub(super) fn views(&self) -> &Views {
         self.runtime().reader().views()
     }
 
+    /// The current time of the monotonic clock.
     pub(super) fn now(&self) -> Tick {
         self.runtime().clock().tick()
     }
 
-    /// Reads the origin as it is now. None if it has ended.
+    /// Calls `read` with the current record of this task's origin, which may be newer than `self.origin`. None if the
+    /// origin has ended.
     pub(super) fn latest<T>(&self, read: impl FnOnce(&Origin) -> T) -> Option<T> {
         self.runtime().reader().origins().get(&self.origin.name).filter(|origin| origin.settings.is_some()).map(read)
     }
@@ -190,7 +193,8 @@ impl BridgeTask {
         self.status.lock().is_complete = false;
     }
 
-    /// Brings what the origin says about a service into the registry.
+    /// Gives the origin's instances of a service (the whole list, or changes) to the importer, and applies the
+    /// resulting writes to the registry. A refused write is noted for the operator.
     pub(super) async fn import(&self, service: ImportedService) {
         self.importer.lock().update(self.now(), service);
         self.write().await;
@@ -254,7 +258,8 @@ impl BridgeTask {
         sleep(if is_wrong_password { 10 * CHECK_INTERVAL } else { CHECK_INTERVAL / 2 }).await;
     }
 
-    /// Like [`Self::record`], for differences that only inform the operator, and are no blockers.
+    /// Replaces the reported differences of one subject by `notes`, which inform the operator and block no step. An
+    /// empty list clears them.
     pub(super) fn note(&self, subject: impl Display, notes: Vec<String>) {
         self.record(subject, notes.into_iter().map(Difference::note).collect());
     }

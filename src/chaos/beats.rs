@@ -31,6 +31,8 @@ pub(crate) struct BeatingInstance {
 }
 
 impl BeatingInstance {
+    /// Creates the client `number` with an instance in `service`. `nodes` are the main addresses of the nodes. Nothing
+    /// is sent before `beat` is called.
     pub(crate) fn new(number: usize, service: &str, nodes: Arc<Vec<String>>, http: HttpClient) -> Self {
         Self { place: beat_address(number, service), version: 1, nodes, next: number, http }
     }
@@ -50,8 +52,8 @@ impl BeatingInstance {
         }
     }
 
-    /// Sends the request to one node after the other until one answers with status 200. Returns the body, or nothing
-    /// after `end`.
+    /// Sends a request about this instance to one node after the other, until a node answers with status 200. Returns
+    /// the body of the response, which is empty if `end` is cancelled first.
     async fn until_answered(&mut self, end: &CancellationToken, method: Method, path: &str) -> Bytes {
         let target = format!("{path}?{}", query(&self.place, self.version));
         while !end.is_cancelled() {

@@ -2,6 +2,8 @@
 
 use std::{env, error::Error, fs, path::Path, process::Command};
 
+/// Builds `shim.so`, the library that makes disks fail and clocks jump, for `shim/mod.rs` to embed. If it cannot be
+/// compiled, the build goes on, because only these faults need it.
 fn main() {
     println!("cargo:rerun-if-changed=shim");
     let library = Path::new(&env::var_os("OUT_DIR").expect("cargo sets it")).join("shim.so");

@@ -68,7 +68,8 @@ pub(crate) async fn converge(
     }
 }
 
-/// Returns the differences between the lists of the nodes and the expected state.
+/// Queries each expected service at each node. Returns a description of each list that differs from `expected` or
+/// cannot be read.
 async fn lists(nodes: &ChaosCluster, expected: &ExpectedLists) -> Vec<String> {
     let mut other = Vec::new();
     for node in &nodes.all {
@@ -89,7 +90,8 @@ async fn lists(nodes: &ChaosCluster, expected: &ExpectedLists) -> Vec<String> {
     other
 }
 
-/// Returns the differences between the lists of the subscribers and the expected state.
+/// Returns a description of each list that a subscriber holds and that differs from `expected`. The lists of a
+/// subscriber without a connection count as empty.
 fn pushes(watches: &[Arc<CheckedSubscriber>], expected: &ExpectedLists) -> Vec<String> {
     let each = watches.iter().flat_map(|watch| expected.iter().map(move |(service, hosts)| (watch, service, hosts)));
     let other = each.filter_map(|(watch, service, hosts)| {
@@ -174,7 +176,8 @@ fn is_alarming(line: &str, disk_broke: bool) -> bool {
     line.contains("panicked at") || (said["level"] == "ERROR" && !expected)
 }
 
-/// Records a violation for each requested kind of fault that never demonstrably happened.
+/// Records a violation for each requested kind of fault that has no injection with evidence. So a run cannot pass
+/// because its faults had no effect.
 pub(crate) fn coverage(asked: &[FaultKind], journal: &RunJournal) {
     let injected = journal.read().injected;
     for kind in asked {
@@ -184,7 +187,7 @@ pub(crate) fn coverage(asked: &[FaultKind], journal: &RunJournal) {
     }
 }
 
-/// Returns the result for each promise.
+/// Returns the verdict on each promise for the report. A promise is kept if none of the `incidents` is about it.
 pub(crate) fn checks(incidents: &[Incident]) -> Vec<PromiseResult> {
     let check = |promise| {
         let of_it = incidents.iter().filter(|incident| incident.promise == promise);

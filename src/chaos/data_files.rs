@@ -7,7 +7,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// A file, or all files below a directory, sorted. Empty files are left out.
+/// The paths of all files below the directory `path`, sorted, or `path` itself if it is a file. Empty files are left
+/// out.
 pub fn files_below(path: &Path) -> Vec<PathBuf> {
     let mut files = match fs::read_dir(path) {
         Ok(entries) => entries.flatten().flat_map(|entry| files_below(&entry.path())).collect(),
@@ -22,6 +23,7 @@ pub fn file_bytes(path: &Path) -> u64 {
     files_below(path).iter().map(|file| length(file)).sum()
 }
 
+/// The size of a file in bytes. 0 if the file does not exist or its size cannot be read.
 fn length(file: &Path) -> u64 {
     file.metadata().map_or(0, |file| file.len())
 }
@@ -41,7 +43,8 @@ pub fn copy_directory(from: &Path, to: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Flips the bit at `position` modulo the number of bits, and returns its position. Fails if the file is empty.
+/// Damages a file by flipping one bit, as a bad disk would. The bit is at `position` modulo the number of bits in the
+/// file. Returns the position of that bit. Fails if the file is empty.
 pub fn flip_bit(path: &Path, position: u64) -> io::Result<u64> {
     let file = File::options().read(true).write(true).open(path)?;
     let bit = position % (length(path) * 8).max(1);

@@ -60,7 +60,8 @@ impl IncidentExplanation {
     }
 }
 
-/// Adds an explanation to each incident that begins before `end`.
+/// Watches the journal until `end`. For each new incident about an instance, asks the nodes what happened to that
+/// instance, and stores their explanation in the journal. Returns when all these requests have ended.
 pub(crate) async fn collect(nodes: Arc<ChaosCluster>, journal: Arc<RunJournal>, end: CancellationToken) {
     let mut asking = JoinSet::new();
     let mut next = 0;

@@ -147,7 +147,8 @@ impl FaultKind {
         }
     }
 
-    /// False if the fault hits all nodes.
+    /// Whether the fault is aimed at a chosen node, which its entry in `--schedule` must then name. False for faults
+    /// that hit all nodes.
     pub(crate) fn has_node(self) -> bool {
         !matches!(
             self,

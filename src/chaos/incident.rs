@@ -54,8 +54,8 @@ pub(crate) struct Incident {
     pub explanation: Option<IncidentExplanation>,
 }
 
-/// Adds a violation to the latest incident of the same promise if that had one within [`GAP`] seconds. Otherwise begins
-/// a new incident.
+/// Adds a violation to the latest incident of the same promise, if the last violation of that incident is less than
+/// `GAP` seconds old. Otherwise begins a new incident.
 pub(crate) fn record(incidents: &mut Vec<Incident>, Violation { promise, at, what, sighting }: Violation) {
     let node = sighting.as_ref().map(|sighting| sighting.node + 1);
     if let Some(known) = incidents.iter_mut().rfind(|known| known.promise == promise && at - known.until < GAP) {
@@ -109,7 +109,8 @@ impl Incident {
     }
 }
 
-/// The value of `--schedule` that repeats these faults. They must be sorted by their start.
+/// The value of `--schedule` that repeats the faults in `window`, with times that count from the first fault. The
+/// faults must be sorted by their start.
 pub(crate) fn schedule(window: &[&InjectedFault]) -> String {
     let each = window.iter().map(|one| {
         ScheduledFault { fault: one.fault, at: Duration::from_secs_f64(one.from - window[0].from) }.to_string()

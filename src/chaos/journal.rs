@@ -89,6 +89,7 @@ pub(crate) struct RunJournal {
 }
 
 impl RunJournal {
+    /// Creates an empty journal, and starts the clock of the run: all recorded times count from now.
     pub(crate) fn begin(progress: ProgressDisplay) -> Self {
         Self { began: Instant::now(), records: Mutex::default(), progress }
     }
@@ -121,12 +122,14 @@ impl RunJournal {
         self.records.lock().injected.push(injected);
     }
 
-    /// Records a violation.
+    /// Records that `promise` was broken just now, which makes the run fail. `what` describes the violation for the
+    /// report.
     pub(crate) fn violated(&self, promise: Promise, what: String) {
         self.record(promise, what, None);
     }
 
-    /// Records a violation in a list that a subscriber got.
+    /// Records that a list which a subscriber got breaks `promise`. `sighting` names the wrong instance and the node
+    /// that sent the list, so that the nodes can be asked for an explanation.
     pub(crate) fn sighted(&self, promise: Promise, what: String, sighting: Sighting) {
         self.record(promise, what, Some(sighting));
     }
@@ -137,7 +140,7 @@ impl RunJournal {
         incident::record(&mut self.records.lock().incidents, violation);
     }
 
-    /// Returns a copy of an incident. They count from 0.
+    /// Returns a copy of the incident with the index `number`. `None` if there are not so many incidents yet.
     pub(crate) fn incident(&self, number: usize) -> Option<Incident> {
         self.records.lock().incidents.get(number).cloned()
     }

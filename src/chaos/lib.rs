@@ -117,12 +117,13 @@ pub struct ChaosArgs {
 }
 
 impl ChaosArgs {
-    /// The time until the last fault, if none is late.
+    /// The planned length of the run without the final checks, for the progress bar: the warm-up, and then `--duration`
+    /// or the time that `--schedule` needs. The run takes longer if faults start late.
     fn planned(&self) -> Duration {
         WARM_UP + self.schedule.iter().map(|one| one.at + RECOVERY).max().unwrap_or(self.duration)
     }
 
-    /// The kinds of faults that were asked for by name.
+    /// The kinds of faults that `--faults` or `--schedule` name, each once. Empty if neither is given.
     fn requested(&self) -> Vec<FaultKind> {
         let mut kinds = self.faults.clone();
         kinds.extend(self.schedule.iter().map(|one| one.fault.kind));
@@ -132,7 +133,8 @@ impl ChaosArgs {
     }
 }
 
-/// Runs the command. The exit code is a failure if a promise was broken.
+/// Runs `roster chaos`: starts a cluster, injects faults, and prints a report. The exit code is a failure if a promise
+/// was broken.
 pub fn run(args: ChaosArgs) -> LocalBoxFuture<'static, Result<ExitCode>> {
     Box::pin(execute(args))
 }
@@ -244,8 +246,9 @@ async fn break_cluster(
     })
 }
 
-/// Injects the schedule. Without one, injects the faults of all groups until the time is over, and each fault at least
-/// once.
+/// Injects the faults of `--schedule`. Without a schedule, injects random faults of these `kinds` for `--duration`, and
+/// each kind at least once. The groups of faults run at the same time. With `--previous`, it upgrades all nodes at the
+/// end.
 async fn inject_all(
     args: &ChaosArgs,
     kinds: &[FaultKind],
@@ -281,7 +284,8 @@ async fn inject_all(
     Ok(())
 }
 
-/// Injects the faults of one group. A fault starts late if the one before it is not repaired yet.
+/// Injects the scheduled faults of one group, each at its time after `start`, and then waits for `RECOVERY`. A fault
+/// starts late if the fault before it is not repaired yet. A fault of clients also waits until its node is ready.
 async fn inject_scheduled(mut injector: Injector, mut faults: Vec<ScheduledFault>, start: Instant) -> Result<()> {
     faults.sort_by_key(|one| one.at);
     for ScheduledFault { fault, at } in faults {

@@ -40,6 +40,8 @@ impl Specification for RegisterModel {
         None
     }
 
+    /// Returns whether `operation` is possible in `state`, and the state after it. Only a read can be impossible: it
+    /// must have seen the current value.
     fn apply(operation: &RegisterOperation, state: &Self::State) -> (bool, Self::State) {
         match operation {
             RegisterOperation::Put(version) => (true, Some(*version)),
@@ -71,7 +73,8 @@ impl<K: Copy + Ord> Histories<K> {
         self.callers.fetch_add(1, Relaxed)
     }
 
-    /// Records that a caller makes a call.
+    /// Records that `caller` starts `operation` on the register `key`. Call this before the request is sent, because
+    /// the check relies on the order of the records.
     pub fn called(&self, key: K, caller: usize, operation: RegisterOperation) {
         self.actions.lock().entry(key).or_default().push((caller, Action::Call(operation)));
     }
@@ -90,13 +93,14 @@ impl<K: Copy + Ord> Histories<K> {
         actions.remove(call);
     }
 
-    /// All registers with operations.
+    /// The keys of all registers on which a call was recorded.
     pub(crate) fn keys(&self) -> BTreeSet<K> {
         self.actions.lock().keys().copied().collect()
     }
 
-    /// Returns the number of operations of each register, and the registers whose history is not linearizable. May take
-    /// long.
+    /// Checks the history of each register for linearizability. Returns the approximate number of operations of each
+    /// register, and the registers that fail the check, each with its history as text. This may block the thread for a
+    /// long time.
     pub fn check(&self) -> (BTreeMap<K, usize>, Vec<(K, String)>) {
         let all = self.actions.lock().clone();
         let counts = all.iter().map(|(key, actions)| (*key, actions.len() / 2)).collect();
@@ -111,7 +115,8 @@ fn is_linearizable(actions: &RegisterHistory) -> bool {
     actions.is_empty() || WGLChecker::<RegisterModel>::is_linearizable(History::from_actions(actions))
 }
 
-/// Completes a history: a write without an answer is answered at the end, and a read without an answer is removed.
+/// Prepares a history for the checker, which needs an answer to every call. A write without an answer is answered at
+/// the end, because it may take effect at any later time. A read without an answer is removed.
 fn completed(mut actions: RegisterHistory) -> RegisterHistory {
     let mut unanswered: BTreeMap<usize, usize> = BTreeMap::new();
     for (index, (caller, action)) in actions.iter().enumerate() {

@@ -40,7 +40,8 @@ impl LoadBalancer {
         Ok(Self { endpoints: Arc::new(endpoints), resets, _listeners: listeners })
     }
 
-    /// Ends all connections, as a restart would. Returns their number.
+    /// Ends all connections between clients and nodes, as a restart of the proxy would, and returns their number. New
+    /// connections are still accepted.
     pub(crate) fn reset(&self) -> usize {
         let connections = self.resets.receiver_count();
         self.resets.send_replace(());

@@ -155,7 +155,7 @@ impl ChaosCluster {
         Ok(())
     }
 
-    /// Waits until each node has been ready. Fails if one takes too long.
+    /// Waits for one node after the other until it is ready. Fails if a node is not ready within `READY`.
     pub(crate) async fn all_ready(&self) -> Result<()> {
         for number in 0..self.all.len() {
             self.ready(number).await?;
@@ -206,6 +206,7 @@ impl ChaosCluster {
 }
 
 impl ChaosNode {
+    /// The process id of the node. `None` from `kill` or `terminate` until the node is launched again.
     pub(crate) fn pid(&self) -> Option<u32> {
         self.child.lock().as_ref().map(|child| child.0.id())
     }
@@ -221,12 +222,13 @@ impl ChaosNode {
         matches!(waitid(WaitId::Pid(pid), options), Ok(Some(status)) if status.stopped())
     }
 
-    /// The exit status if the process exited by itself.
+    /// The exit status if the process exited by itself. `None` while it runs, and after `kill` or `terminate`.
     pub(crate) fn ended(&self) -> Option<ExitStatus> {
         self.child.lock().as_mut()?.0.try_wait().ok().flatten()
     }
 
-    /// Kills the process and returns its exit status.
+    /// Kills the process with SIGKILL, waits for its end, and returns its exit status. Fails if the node is not
+    /// running.
     pub(crate) fn kill(&self) -> Result<ExitStatus> {
         let mut child = self.child.lock().take().context("the node is not running")?;
         child.0.kill()?;
@@ -247,7 +249,7 @@ impl ChaosNode {
         bail!("node {} did not stop in {STOPPING:?}", self.number + 1)
     }
 
-    /// Removes the data of the node.
+    /// Deletes the whole data directory of the node, as if its disk were replaced. Stop the node first.
     pub(crate) fn empty(&self) -> Result<()> {
         Ok(std::fs::remove_dir_all(&self.data)?)
     }

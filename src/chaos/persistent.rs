@@ -85,7 +85,8 @@ pub(crate) struct PersistentWorkload {
 }
 
 impl PersistentWorkload {
-    /// Runs one caller: writes, deletes and reads random registers at random nodes, until `quiet` is cancelled.
+    /// Runs one caller until `quiet` is cancelled: writes, deletes and reads random persistent instances and configs at
+    /// random nodes, and records the calls for the check of linearizability.
     pub(crate) async fn act(self: Arc<Self>, mut rng: SeededRng, quiet: CancellationToken) {
         let mut caller = self.histories.caller();
         while !quiet.is_cancelled() {
@@ -206,7 +207,8 @@ impl PersistentWorkload {
         Ok(Some(version))
     }
 
-    /// The content of a version of a config: its number, and sometimes random letters, which compress badly.
+    /// The content that callers write for this version of a config: its number, and sometimes many random letters,
+    /// which compress badly. A version always gives the same content, so readers can check what they get.
     fn content_of(&self, version: u64) -> String {
         let mut rng = SeededRng::new(version, 0);
         let length = if self.has_large_values && rng.below(LARGE_ONE_IN) == 0 { rng.below(LARGEST_BYTES) } else { 0 };
@@ -228,7 +230,8 @@ impl PersistentWorkload {
         }
     }
 
-    /// Reads all instances of a service with a strong read. It shows all writes that were acknowledged before the call.
+    /// Reads the persistent instances of the era `number` from `node` with a strong read. The list shows all writes
+    /// that were acknowledged before the call.
     async fn list(&self, node: &str, number: usize) -> Result<ListedService> {
         let target = format!("/nacos/v1/ns/instance/list?serviceName={}&consistency=strong", service(number));
         let (status, body) = self.http.call(Method::GET, node, &target, Bytes::new()).await?;
@@ -286,7 +289,8 @@ fn version(view: &ListedService, port: u16) -> Option<u64> {
     view.hosts.iter().find(|host| host.port == port)?.metadata.version.parse().ok()
 }
 
-/// The path and the parameters of a request.
+/// The path and query of the Nacos v2 request that does `operation` on a persistent instance or a config. Reads are
+/// strong reads. The content of a config is not included, because it goes into the body.
 fn target((kind, group, number): RegisterKey, operation: RegisterOperation) -> String {
     let mut query = form_urlencoded::Serializer::new(String::new());
     let path = match kind {

@@ -37,6 +37,7 @@ impl ProgressDisplay {
         self.replace_bar(format_args!("{at:>5.0} s  [{:<WIDTH$}] {ready} nodes ready", "#".repeat(done)));
     }
 
+    /// Erases the progress bar, so that other output can follow.
     pub(crate) fn clear(&self) {
         self.replace_bar(format_args!(""));
     }

@@ -66,7 +66,8 @@ pub struct ProxyLinks {
 }
 
 impl ProxyLinks {
-    /// Links between so many nodes, without a fault.
+    /// Creates the links between `nodes` nodes, all without a fault. No traffic passes until `serve` is called for each
+    /// node.
     pub fn new(nodes: usize) -> Arc<Self> {
         let line = || ProxyLink {
             condition: watch::Sender::new(LinkCondition::default()),
@@ -79,24 +80,28 @@ impl ProxyLinks {
         })
     }
 
-    /// The address by which the other nodes know a node.
+    /// The loopback IP address at which the proxy listens for `node`. The other nodes know the node by this address, so
+    /// their traffic passes the proxy.
     pub fn host(node: usize) -> IpAddr {
         Ipv4Addr::new(127, 0, 1, u8::try_from(node + 1).expect("there are fewer than 255 nodes")).into()
     }
 
-    /// Sets the condition of some links. Each link is a sender and a receiver.
+    /// Gives `condition` to the links in `ways`, which are pairs of a sending and a receiving node. It also affects
+    /// open connections. The default condition repairs the links.
     pub fn set(&self, ways: &[(usize, usize)], condition: LinkCondition) {
         for (from, to) in ways {
             self.lines[*from][*to].condition.send_replace(condition);
         }
     }
 
-    /// The number of chunks that arrived on these links while they had a fault.
+    /// The number of chunks that arrived on these links while they had a fault. It is the evidence that a fault has hit
+    /// traffic.
     pub(crate) fn held(&self, ways: &[(usize, usize)]) -> u64 {
         ways.iter().map(|(from, to)| self.lines[*from][*to].held.load(Relaxed)).sum()
     }
 
-    /// All links.
+    /// All links between two different nodes, as pairs of a sending and a receiving node. Each direction is a link of
+    /// its own.
     pub fn all(&self) -> Vec<(usize, usize)> {
         let nodes = 0..self.lines.len();
         nodes.clone().flat_map(|from| nodes.clone().map(move |to| (from, to))).filter(|(from, to)| from != to).collect()

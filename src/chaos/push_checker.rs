@@ -39,8 +39,9 @@ pub(crate) struct SharedChecks {
 }
 
 impl SharedChecks {
-    /// Whether the client never deregisters the instance. Other instances may appear again for a while: an earlier
-    /// connection of their client may not have ended for all nodes.
+    /// Whether `host` in the list `view` is an instance that its client never deregisters. Only such instances are
+    /// checked for older versions. The others may appear again for a while, because an earlier connection of their
+    /// client may not have ended for all nodes.
     fn is_kept(&self, view: &ListedService, host: &ListedInstance) -> bool {
         self.steady.lock().acknowledged.contains_key(&(view.name.clone(), host.ip.clone(), host.port))
     }
@@ -84,11 +85,13 @@ impl CheckedSubscriber {
         shown.map_or_else(|| self.name.clone(), |shown| self.name_at(shown.node))
     }
 
+    /// Names this subscriber and the node with the index `node` for the report, as in `subscriber 0 at node 1`.
     fn name_at(&self, node: usize) -> String {
         format!("{} at node {}", self.name, node + 1)
     }
 
-    /// The last list of a service, if the subscriber is connected.
+    /// The sorted instances in the newest list of `service` that the current connection has got. `None` without a
+    /// connection or without such a list.
     pub(crate) fn hosts(&self, service: &str) -> Option<Vec<ListedInstance>> {
         let shown = self.now.lock().as_ref().and_then(Weak::upgrade)?;
         let views = shown.views.lock();
@@ -107,15 +110,16 @@ impl ConnectionChecker {
         })
     }
 
-    /// Checks the response to a subscription.
+    /// Checks and stores the list in the response to a subscription, as for a push, but without measuring a latency.
     pub(crate) fn seen(&self, view: &ListedService) {
         self.shown.take(&self.watch, view, false);
     }
 }
 
 impl ConnectionViews {
-    /// Checks and stores a received list, unless SDKs would ignore it as outdated. No steady instance may be missing or
-    /// go back to an older version. If the list was `pushed`, also measures the latency.
+    /// Checks and stores a received list, unless SDKs would ignore it as outdated. Records a violation if an instance
+    /// that its client keeps registered is missing, or goes back to an older version. If the list was `pushed`, also
+    /// measures the latency.
     fn take(&self, watch: &CheckedSubscriber, view: &ListedService, pushed: bool) {
         let now = watch.shared.journal.millis();
         let mut views = self.views.lock();

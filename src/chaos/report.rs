@@ -71,7 +71,7 @@ impl RunStatistics {
     }
 }
 
-/// How often each kind of fault really happened.
+/// Counts the injected faults by the name of their kind. Faults without evidence that they happened are left out.
 pub(crate) fn count_by_kind(injected: &[InjectedFault]) -> BTreeMap<String, usize> {
     let mut counts = BTreeMap::new();
     for one in injected.iter().filter(|one| one.evidence.is_some()) {
@@ -81,7 +81,7 @@ pub(crate) fn count_by_kind(injected: &[InjectedFault]) -> BTreeMap<String, usiz
 }
 
 impl ChaosReport {
-    /// Writes `report.json`, `faults.txt` and `timeline.svg`.
+    /// Writes `report.json`, `faults.txt` and `timeline.svg` into `dir`, and replaces earlier files with these names.
     pub(crate) fn write(&self, dir: &Path) -> Result<()> {
         let failed = || format!("cannot write to {}", dir.display());
         let whole = serde_json::json!({ "report": self, "samples": self.samples });

@@ -36,7 +36,8 @@ pub(crate) struct Sampler {
 }
 
 impl Sampler {
-    /// Takes measurements until `end`.
+    /// Twice a second until `end`, records a sample of resources, calls, push delays and ready nodes in the journal.
+    /// Also records a violation if a node exceeds a resource limit or has exited by itself.
     pub(crate) async fn run(self, end: CancellationToken) {
         let mut ticks = interval(EVERY);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -86,7 +87,8 @@ impl Sampler {
         }
     }
 
-    /// Resident memory and open files of the node with the most.
+    /// The highest resident memory in bytes, and the highest number of open files, among the running nodes. Each is 0
+    /// if it cannot be read.
     fn sizes(&self) -> (u64, usize) {
         let pids = || self.nodes.all.iter().filter_map(|node| node.pid());
         let resident =

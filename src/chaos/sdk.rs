@@ -52,6 +52,8 @@ pub(crate) struct ReconnectingClient {
 }
 
 impl ReconnectingClient {
+    /// Creates a client that is not connected yet. `number` selects its first node and, with `seed`, its random
+    /// numbers. `watch` checks the lists that the client gets, if it is a subscriber.
     pub(crate) fn new(
         servers: Arc<Vec<ServerEndpoint>>,
         number: usize,
@@ -76,8 +78,8 @@ impl ReconnectingClient {
         self.client.as_ref().is_some_and(|(client, _)| client.is_connected())
     }
 
-    /// Connects and restores instances and subscriptions, with as many attempts as necessary. Returns false if `stop`
-    /// came first.
+    /// Makes sure that the client is connected. If it is not, tries one node after the other until it has restored its
+    /// instances and subscriptions at one of them. Returns false if `stop` is cancelled before that.
     pub(crate) async fn connected(&mut self, stop: &CancellationToken) -> bool {
         let mut pause = FIRST_PAUSE;
         while !self.is_connected() {
@@ -123,7 +125,8 @@ impl ReconnectingClient {
         Ok(())
     }
 
-    /// Disconnects without deregistering, as a process that dies.
+    /// Closes the connection without deregistering, as a process that dies. The client remembers its instances and
+    /// subscriptions, and restores them with its next connection.
     pub(crate) fn disconnect(&mut self) {
         self.client = None;
     }

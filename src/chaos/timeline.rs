@@ -37,7 +37,8 @@ const CURVES: [Curve; 4] = [
     Curve { title: "slowest push, ms", colour: "#a27", value: |sample| sample.push as f64 },
 ];
 
-/// Returns the SVG document.
+/// Draws the timeline of a run, and returns it as an SVG document: a row of bars for each kind of fault, and below them
+/// a curve for each measurement.
 pub(crate) fn draw(report: &ChaosReport) -> String {
     let end = report.samples.last().map_or(1.0, |last| last.at.max(1.0));
     let x = |at: f64| LEFT + (RIGHT - LEFT) * at / end;

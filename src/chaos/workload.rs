@@ -62,8 +62,9 @@ pub(crate) struct ChaosWorkload {
 }
 
 impl ChaosWorkload {
-    /// Starts all clients, and waits until those that keep their instances have registered. Half of these have this
-    /// `behavior`.
+    /// Starts all clients, and waits until the clients that keep their instances have registered. Fails if that takes
+    /// longer than `BEGINNING`. Of the gRPC clients that keep their instances, half reconnect as `behavior` says. All
+    /// other gRPC clients reconnect eagerly.
     pub(crate) async fn begin(
         nodes: &ChaosCluster,
         journal: &Arc<RunJournal>,
@@ -157,8 +158,8 @@ impl ChaosWorkload {
         }
     }
 
-    /// Stops all changes, and reconnects each client. Returns the lists that the cluster must now converge to, and the
-    /// clients, which the caller must keep alive during the checks.
+    /// Stops all changes, and reconnects each client that has no connection. Heartbeats go on. Returns the lists that
+    /// the cluster must now converge to, and the clients, which the caller must keep alive during the checks.
     pub(crate) async fn quiet(&mut self) -> Result<(ExpectedLists, Vec<ReconnectingClient>)> {
         self.quiet.cancel();
         while let Some(ended) = self.calling.join_next().await {
@@ -198,21 +199,25 @@ impl Drop for ChaosWorkload {
     }
 }
 
-/// All services with subscribers.
+/// The names of all services of the ephemeral clients. Each subscriber subscribes to all of them. The names of services
+/// with heartbeats occur several times.
 fn services() -> Vec<String> {
     let steady = (0..SERVICES).map(steady_service);
     let churned = (0..SERVICES).map(churned_service);
     steady.chain(churned).chain((0..BEATING).map(beat_service)).collect()
 }
 
+/// The name of a service for clients that keep their instances. The names repeat after `SERVICES` numbers.
 fn steady_service(number: usize) -> String {
     format!("chaos-steady-{}", number % SERVICES)
 }
 
+/// The name of a service for clients that register and deregister at random. The names repeat after `SERVICES` numbers.
 fn churned_service(number: usize) -> String {
     format!("chaos-churned-{}", number % SERVICES)
 }
 
+/// The name of the service of the heartbeat client `number`. These clients share two services.
 fn beat_service(number: usize) -> String {
     format!("chaos-beating-{}", number % 2)
 }
@@ -291,7 +296,7 @@ async fn pause(sdk: &mut ReconnectingClient, quiet: &CancellationToken) -> bool 
     !quiet.is_cancelled()
 }
 
-/// The address of an instance with heartbeats.
+/// The service, IP address and port of the instance that the heartbeat client `number` registers.
 pub(crate) fn beat_address(number: usize, service: &str) -> ServiceAndAddress {
     (service.into(), format_compact!("127.0.3.{}", number + 1), 7_000)
 }

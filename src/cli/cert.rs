@@ -68,7 +68,8 @@ impl FromStr for NodeNames {
 }
 
 impl NodeNames {
-    /// The name of the files for this node, without their extension.
+    /// The name of the key file and the certificate file, without their extension. It is the first of the names,
+    /// without a wildcard and with `_` for `:`.
     fn file_name(&self) -> String {
         self.0[0].replace("*.", "").replace(':', "_")
     }
@@ -164,7 +165,8 @@ fn node(names: &NodeNames) -> anyhow::Result<CertificateParams> {
     Ok(node)
 }
 
-/// A certificate for a client. It has no alternative names, so no server can use it, and no node.
+/// The parameters of a client's certificate, named after the first of `names`. The certificate has no alternative
+/// names, so nobody can use it to act as a server or to join the cluster.
 fn client(names: &NodeNames) -> CertificateParams {
     let mut client = valid_for(NODE_VALIDITY);
     client.distinguished_name.push(DnType::CommonName, names.0[0].as_str());
@@ -187,7 +189,8 @@ fn certificate(
     Ok(created)
 }
 
-/// Checks the new certificate like somebody who trusts the CA.
+/// Verifies that `created` is signed by `ca`, is valid now, and may authenticate a TLS client. Its names are not
+/// checked.
 fn check(created: &Certificate, ca: &CertificateDer<'_>) -> Result<(), webpki::Error> {
     let anchors = [webpki::anchor_from_trusted_cert(ca)?];
     let created = webpki::EndEntityCert::try_from(created.der())?;

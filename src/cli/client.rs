@@ -31,22 +31,26 @@ pub(super) const OPERATION: Duration = OPERATION_REQUEST_TIMEOUT.saturating_add(
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl ApiArgs {
-    /// Reads `path` of the native API.
+    /// Sends a GET request to `path` of the native API, and returns the JSON of the response. An error status is an
+    /// error.
     pub(super) async fn get(&self, path: &str, query: &[(&str, &str)]) -> anyhow::Result<Value> {
         self.call(TIMEOUT, Method::GET, path, query, None).await
     }
 
-    /// Sends a change to `path` of the native API.
+    /// Posts the JSON `body` to `path` of the native API, and returns the JSON of the response. An error status is an
+    /// error.
     pub(super) async fn post(&self, path: &str, body: &Value) -> anyhow::Result<Value> {
         self.call(CHANGE_TIMEOUT, Method::POST, path, &[], Some(body)).await
     }
 
-    /// Removes something at `path` of the native API.
+    /// Sends a DELETE request to `path` of the native API, and returns the JSON of the response. An error status is an
+    /// error.
     pub(super) async fn delete(&self, path: &str, query: &[(&str, &str)]) -> anyhow::Result<Value> {
         self.call(CHANGE_TIMEOUT, Method::DELETE, path, query, None).await
     }
 
-    /// Sends a request to `path` of the native API and returns the JSON of the response.
+    /// Sends a request to `path` below `/roster/v1`, and returns the JSON of the response. Fails with a message for the
+    /// operator if the node is unreachable, refuses the request, or does not answer within `timeout`.
     pub(super) async fn call(
         &self,
         timeout: Duration,
@@ -69,7 +73,8 @@ impl ApiArgs {
     }
 }
 
-/// Sends a request to the part of the Nacos API that manages users. Returns its data.
+/// Sends a request to `path` below `/v3/auth`, the part of the Nacos API that manages users, roles and permissions.
+/// Returns the field `data` of the response.
 pub(super) async fn call_account(
     server: &NodeAddress,
     method: Method,
@@ -79,7 +84,8 @@ pub(super) async fn call_account(
     call_nacos(server, method, &format!("/v3/auth{path}"), params).await
 }
 
-/// Sends a request to a path of the Nacos API that nodes also serve without a context path. Returns its data.
+/// Sends `params` as a form to `path` of the Nacos API, and returns the field `data` of the response. `path` must be
+/// one that nodes also serve without a context path. Fails if the response reports an error.
 pub(super) async fn call_nacos(
     server: &NodeAddress,
     method: Method,
@@ -90,7 +96,8 @@ pub(super) async fn call_nacos(
     nacos_data(exchange(CHANGE_TIMEOUT, server, server.request(method, path)?.form(params)).await?)
 }
 
-/// Sends a file to `path` of the v3 API of Nacos. Returns its data.
+/// Posts the bytes of `file` as a multipart form to `path` of the v3 API of Nacos, and returns the field `data` of the
+/// response.
 pub(super) async fn upload(
     server: &NodeAddress,
     path: &str,

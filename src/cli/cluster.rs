@@ -188,7 +188,8 @@ async fn rebalance(target: &ApiArgs) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Changes the members of the cluster. Returns the Raft id of the member that the node names in its response.
+/// Sends a request that changes the members or the leader of the cluster, with the long timeout for such operations.
+/// Returns the Raft id of the member that the node names in its response.
 async fn change(
     target: &ApiArgs,
     method: Method,
@@ -200,7 +201,8 @@ async fn change(
     answer["id"].as_u64().context("the node did not say which member")
 }
 
-/// The state of the Raft group as text.
+/// Formats the Raft part of `roster cluster status`: the role and the log of the node that was asked, a table of the
+/// members, and any problems. If that node is no member, it gives only the reason.
 fn format_raft_status(raft: &Value) -> String {
     if raft["part"] != "member" {
         return format!("persistent instances: {} ({})", text(raft, "part"), text(raft, "why"));

@@ -7,14 +7,16 @@ use serde_json::Value;
 
 use crate::{ApiArgs, ServiceGroup, items, say_missing, table, text};
 
-/// A service in a JSON answer. Its group and its namespace are named if they are not the defaults.
+/// Formats the name of a service in a JSON response for printing. Adds its group and its namespace if they are not the
+/// defaults.
 fn service_name(service: &Value) -> String {
     let parts = [("group", DEFAULT_GROUP), ("namespace", DEFAULT_NAMESPACE)];
     let parts = parts.into_iter().filter(|(part, default)| service[part] != *default);
     parts.fold(text(service, "name"), |name, (part, _)| format!("{name} ({part} {})", text(service, part)))
 }
 
-/// A caller or a callee: its service, or else its application.
+/// The name to print for a caller or a callee in a JSON response: that of its service, or that of its application if it
+/// has no service.
 fn dependency_name(one: &Value) -> String {
     if one["service"].is_null() { text(one, "app") } else { service_name(&one["service"]) }
 }

@@ -167,7 +167,7 @@ fn items(list: &Value) -> &[Value] {
     list.as_array().map_or(&[], Vec::as_slice)
 }
 
-/// The texts in a JSON list, separated by commas.
+/// Joins the strings of a JSON array with commas, safe to print. Empty for any other value.
 fn texts(list: &Value) -> String {
     items(list).iter().filter_map(Value::as_str).map(printable).collect::<Vec<_>>().join(", ")
 }

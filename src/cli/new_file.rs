@@ -28,7 +28,8 @@ pub(super) struct NewFile {
 }
 
 impl NewFile {
-    /// Creates the temporary file, or overwrites one that a killed process left. Fails if `path` exists.
+    /// Begins a file that `finish` will put at `path`. Creates a temporary file beside it, or overwrites one that a
+    /// killed process left. Fails if `path` exists, or if another process is writing the temporary file.
     pub(super) fn create(path: &Path, readers: FileAccess) -> anyhow::Result<Self> {
         let mode = if readers == FileAccess::Owner { 0o600 } else { 0o644 };
         refuse_existing(path)?;
@@ -49,11 +50,13 @@ impl NewFile {
         Ok(Self { path: path.to_owned(), file: tokio::fs::File::from_std(file), beside })
     }
 
+    /// Appends `bytes` to the temporary file. Nothing appears under the final name before `finish`.
     pub(super) async fn write(&mut self, bytes: &[u8]) -> anyhow::Result<()> {
         self.file.write_all(bytes).await.with_context(|| format!("cannot write {}", self.beside.display()))
     }
 
-    /// Renames the file to `path`. Fails if that exists by now. When this returns, the file survives a power cut.
+    /// Syncs the file, and gives it its final name. Fails if a file with that name exists by now. After success the
+    /// file survives a power cut.
     pub(super) async fn finish(mut self) -> anyhow::Result<()> {
         let failed = || format!("cannot write {}", self.path.display());
         // `sync_all` does not report that the last write has failed.

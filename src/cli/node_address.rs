@@ -32,7 +32,8 @@ pub(super) struct NodeAddress {
     client_key: Option<PathBuf>,
 }
 
-/// Parses `--server`. Refuses a list of addresses, as SDKs take it.
+/// Parses `--server`. Refuses a list of addresses with commas: SDKs accept such a list, but a command talks to only one
+/// node.
 fn one_address(text: &str) -> Result<String, &'static str> {
     if text.contains(',') { Err("give the address of one node; any of them will do") } else { Ok(text.to_owned()) }
 }

@@ -52,6 +52,7 @@ impl RemoteArgs {
     }
 }
 
+/// Converts an optional duration to milliseconds, the unit in which the API takes `--hold`.
 pub(super) fn millis(duration: Option<Duration>) -> Option<u64> {
     duration.map(|duration| duration.as_millis().try_into().unwrap_or(u64::MAX))
 }

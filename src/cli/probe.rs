@@ -76,7 +76,8 @@ struct CheckTypeArgs {
 }
 
 impl CheckArgs {
-    /// The checker as the API takes it. None if nothing is to be changed.
+    /// Builds the JSON of the health check that the options describe, with the MySQL password from
+    /// `ROSTER_CHECK_PASSWORD`. `None` if no type of check is given, so that the command only shows the current check.
     fn checker(&self) -> Option<Value> {
         let mut checker = match &self.kind {
             CheckTypeArgs { http: Some(path), .. } => {

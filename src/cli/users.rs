@@ -243,7 +243,8 @@ impl PermissionArgs {
     }
 }
 
-/// Sends a change to the account API, and prints `what`. Deleting something that does not exist is an error.
+/// Sends a change of a user, a role or a permission to `path` below `/v3/auth`, and prints the success message `what`.
+/// Deleting something that does not exist is an error.
 async fn change(
     target: &ApiArgs,
     method: Method,

@@ -58,7 +58,7 @@ struct UsersPage<'a> {
 }
 
 impl UsersPage<'_> {
-    /// The roles of one user.
+    /// The role assignments of `user`, for the user's row in the table.
     fn roles<'a>(&'a self, user: &'a str) -> impl Iterator<Item = &'a RoleRow> {
         self.members.iter().filter(move |member| member.username == user)
     }

@@ -41,6 +41,7 @@ static ASSETS: LazyLock<Assets> = LazyLock::new(|| Assets {
 });
 
 impl Assets {
+    /// The embedded files. The first call hashes and compresses them.
     pub(super) fn get() -> &'static Self {
         &ASSETS
     }
@@ -55,7 +56,7 @@ impl Asset {
         Self { name: format!("{:016x}-{name}", xxh3_64(text.as_bytes())), kind, text, compressed }
     }
 
-    /// The URL of the file.
+    /// The URL of the file. The URL contains the hash of the content, so a browser never uses an outdated copy.
     pub(super) fn href(&self) -> String {
         format!("/console/assets/{}", self.name)
     }

@@ -45,6 +45,7 @@ pub(super) struct Charts {
 }
 
 impl ChartMark {
+    /// The time of the change, formatted for the page.
     pub(super) fn moment(&self) -> String {
         moment(self.at)
     }
@@ -63,7 +64,8 @@ impl Chart {
         Self { title, series, rows, marks: marks.clone() }
     }
 
-    /// For each series with values: its label, and its lowest, highest and last value.
+    /// For each series with values: its label, and its lowest, highest and last value. Series without any value are
+    /// left out.
     pub(super) fn ranges(&self) -> impl Iterator<Item = (&str, [u64; 3])> {
         self.series.iter().enumerate().filter_map(|(place, label)| {
             let values = || self.rows.iter().filter_map(move |(_, values)| values[place]);

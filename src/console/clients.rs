@@ -37,6 +37,7 @@ impl ServiceLink {
 }
 
 impl ClientRow {
+    /// The `host:port` of the client, taken from its id.
     pub(super) fn address(&self) -> String {
         address_of_client(&self.client)
     }

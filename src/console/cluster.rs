@@ -91,7 +91,8 @@ fn row(text: &Texts, member: PeerView, leader: Option<&str>) -> NodeRow {
 }
 
 impl ClusterSummary {
-    /// The cluster as this node sees it.
+    /// Asks the API for the cluster as this node sees it: the Raft leader, and a row for each node including this node,
+    /// sorted by address.
     pub(super) async fn read(visit: &Visit) -> Result<Self, PageError> {
         let ClusterStatusView { node, members, raft } = visit.ask("/roster/v1/cluster", []).await?;
         let text = visit.text;

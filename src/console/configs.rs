@@ -40,6 +40,7 @@ pub(super) struct ConfigVersionRow {
 }
 
 impl ConfigVersionRow {
+    /// The time at which this version was written, formatted for the page.
     fn moment(&self) -> String {
         moment(self.changed_at)
     }
@@ -49,6 +50,7 @@ impl ConfigVersionRow {
         if self.user.is_empty() { &self.address } else { &self.user }
     }
 
+    /// The URL of the config's page, which shows the current version, not necessarily this version.
     pub(super) fn href(&self) -> String {
         url("/console/config", [("namespace", &*self.namespace), ("group", &self.group), ("dataId", &self.data_id)])
     }
@@ -139,16 +141,18 @@ struct ConfigPage<'a> {
 }
 
 impl ConfigPage<'_> {
+    /// The names of all config formats, from which the editor lets the visitor choose.
     fn formats(&self) -> [&'static str; 7] {
         ConfigFormat::ALL.map(ConfigFormat::name)
     }
 
-    /// The gray releases that run.
+    /// The current version of each running gray release of this config.
     fn grays(&self) -> impl Iterator<Item = &ConfigVersionRow> {
         self.versions.iter().filter(|one| one.current && !one.gray.is_empty())
     }
 
-    /// The revision of the config itself. None if it was removed.
+    /// The revision of the config's current version, which clients outside of gray releases get. `None` if the config
+    /// does not exist or was removed.
     fn current(&self) -> Option<u64> {
         self.versions.iter().find(|one| one.current && one.gray.is_empty()).map(|one| one.revision)
     }

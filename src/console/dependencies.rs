@@ -38,7 +38,8 @@ impl DependencyRow {
 }
 
 impl DependencyListView {
-    /// The callers and the callees, each with a text for their direction.
+    /// The callers and then the callees, each list with the text that names its direction in the table, such as "calls
+    /// this service".
     pub(super) fn sides(&self, text: &Texts) -> [(&[DependencyRow], &'static str); 2] {
         [(&self.callers, text.calls_it), (&self.callees, text.callee)]
     }

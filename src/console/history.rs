@@ -117,7 +117,8 @@ impl HistoryView {
         self
     }
 
-    /// Whether the newest event is so recent that acknowledgements of subscribers may still be added to it.
+    /// Whether the newest event is so recent that acknowledgements of subscribers may still be added to it. The page
+    /// then asks the browser to refresh it again.
     pub(super) fn is_young(&self) -> bool {
         self.events.last().is_some_and(|event| self.now.saturating_sub(event.at) < YOUNG)
     }
@@ -134,6 +135,7 @@ impl HistoryView {
 }
 
 impl RegisteredRow {
+    /// The URL of the page of the instance's service.
     fn href(&self) -> String {
         service_url(&self.namespace, &self.group, &self.service)
     }
@@ -142,12 +144,14 @@ impl RegisteredRow {
         instance_address(&self.ip, self.port)
     }
 
+    /// The state of the instance in a word (disabled, unhealthy or healthy), and the CSS class of its color.
     fn state(&self, text: &Texts) -> (&'static str, &'static str) {
         state_of_instance(text, self.enabled, self.healthy)
     }
 }
 
 impl EventRow {
+    /// The time of the event, formatted for the page.
     pub(super) fn moment(&self) -> String {
         moment(self.at)
     }

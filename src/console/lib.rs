@@ -89,14 +89,16 @@ const PAGES: [(&str, Renderer); 14] = [
 ];
 
 impl Console {
-    /// Sends a request to the API in this process.
+    /// Sends a request to the handlers of the public API in this process, without a socket. Returns the status and the
+    /// whole body. The request must carry the visitor's token itself, because none is added here.
     async fn call(&self, request: Request) -> (StatusCode, Result<Bytes, axum::Error>) {
         let Ok(response) = self.api.clone().oneshot(request).await;
         (response.status(), to_bytes(response.into_body(), usize::MAX).await)
     }
 }
 
-/// Adds the console to the public API. The root and the context path show its first page.
+/// Returns `router`, the public API, with the routes of the console added: pages, login, logout, translation and
+/// assets. Pages get their data from that API. The root and the context path show the overview.
 pub fn router(mut router: Router, authorizer: Arc<Authorizer>, settings: &HttpSettings) -> Router {
     let context = &settings.context;
     let timeout = settings.timeout;

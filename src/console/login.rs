@@ -67,7 +67,8 @@ pub(super) fn show(console: &Console, request: &Request<Body>) -> Response {
     render_login(StatusCode::OK, &LoginPage { text, assets: Assets::get(), to: inside(to), user: "", error: "" })
 }
 
-/// `POST /console/login`: asks the API for a token, and keeps it in a cookie.
+/// `POST /console/login`: asks the API for a token, stores the token in the session cookie, and redirects to the wanted
+/// page. Shows the form again with an error if the login fails, or if a page of another site has sent it.
 pub(super) async fn log_in(console: Arc<Console>, request: Request<Body>) -> Response {
     let (Parts { uri, headers, extensions, .. }, body) = request.into_parts();
     let Ok(form) = to_bytes(body, FORM_BYTES).await else { return StatusCode::PAYLOAD_TOO_LARGE.into_response() };
@@ -101,7 +102,8 @@ pub(super) async fn log_in(console: Arc<Console>, request: Request<Body>) -> Res
     }
 }
 
-/// `POST /console/logout`: ends the token on all nodes. The cookie is removed even if that fails.
+/// `POST /console/logout`: revokes the session's token on all nodes, removes the cookie, and leads to the login page.
+/// The cookie is removed even if revoking fails. A request from a page of another site only gets status 403.
 pub(super) async fn log_out(console: Arc<Console>, request: Request<Body>) -> Response {
     let (Parts { uri, headers, extensions, .. }, _) = request.into_parts();
     if !is_from_own_page(&uri, &headers) {

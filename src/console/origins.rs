@@ -17,7 +17,7 @@ struct OriginsPage<'a> {
 }
 
 impl OriginsPage<'_> {
-    /// The state in a word, and the class of its color.
+    /// The state of an origin in a word (copying, up to date or stale), and the CSS class of its color.
     fn state(&self, origin: &OriginStatus) -> (&'static str, &'static str) {
         match origin.state {
             OriginState::Copying => (self.frame.text.copying, "weak"),

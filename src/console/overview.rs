@@ -44,14 +44,14 @@ struct LossRow {
 }
 
 impl LossListView {
-    /// The number of services with losses that the page does not show.
+    /// The number of services in the incidents after the first `INCIDENTS`. The page only counts these services.
     fn hidden(&self) -> usize {
         self.incidents.iter().skip(INCIDENTS).map(|one| one.services.len()).sum::<usize>()
     }
 }
 
 impl IncidentRow {
-    /// Whether a service has no instance left that clients call.
+    /// Whether at least one service of this incident has no callable instance left.
     fn is_outage(&self) -> bool {
         self.services.iter().any(|one| one.outage)
     }

@@ -45,13 +45,14 @@ impl MissingRow {
         instance_address(&self.ip, self.port)
     }
 
+    /// The time since which the instance is missing, formatted for the page.
     fn moment(&self) -> String {
         moment(self.since)
     }
 }
 
 impl InstanceListView {
-    /// The protection threshold, if it has an effect.
+    /// The protection threshold of the service, for display. `None` if it is not set or is 0.
     fn protection(&self) -> Option<f64> {
         self.protect_threshold.filter(|threshold| *threshold > 0.0)
     }
@@ -83,7 +84,8 @@ pub(super) struct InstanceRow {
 }
 
 impl InstanceRow {
-    /// Identifies the instance in its service. Forms send it.
+    /// The text `ip:port/cluster`, which identifies the instance in its service. Forms send this text to name the
+    /// selected instances.
     pub(super) fn key(&self) -> String {
         format!("{}:{}/{}", self.ip, self.port, self.cluster_name)
     }
@@ -92,12 +94,13 @@ impl InstanceRow {
         instance_address(&self.ip, self.port)
     }
 
-    /// The state in a word, and the class of its color.
+    /// The state of the instance in a word (drained, disabled, unhealthy or healthy; the first that applies), and the
+    /// CSS class of its color.
     pub(super) fn state(&self, text: &Texts) -> (&'static str, &'static str) {
         if self.drained { (text.drained, "idle") } else { state_of_instance(text, self.enabled, self.healthy) }
     }
 
-    /// Whether clients call it.
+    /// Whether clients may call the instance: it is healthy and enabled, and its weight is above 0.
     pub(super) fn is_callable(&self) -> bool {
         self.healthy && self.enabled && self.weight > 0.0
     }
@@ -179,7 +182,7 @@ impl<'a> ServiceNames<'a> {
         Self { namespace: visit.namespace(), group, service: visit.param("service") }
     }
 
-    /// The names as parameters of the API, and of pages.
+    /// The namespace, group and service as query parameters, for URLs of both the API and the console.
     pub(super) fn query(&self) -> [(&'a str, &'a str); 3] {
         [("namespace", self.namespace), ("group", self.group), ("service", self.service)]
     }
@@ -204,10 +207,12 @@ impl<'a> ServiceNames<'a> {
         url("/console/history", self.query().into_iter().chain([("ip", ip), ("port", &port.to_string())]))
     }
 
+    /// Asks the API for the subscribers of this service, with the visitor's permissions.
     pub(super) async fn subscribers(&self, visit: &Visit) -> Result<SubscriberListView, PageError> {
         visit.ask("/roster/v1/services/subscribers", self.query()).await
     }
 
+    /// Asks the API for the callers and the callees of this service, with the visitor's permissions.
     pub(super) async fn dependencies(&self, visit: &Visit) -> Result<DependencyListView, PageError> {
         visit.ask("/roster/v1/services/dependencies", self.query()).await
     }

@@ -40,7 +40,8 @@ pub(super) struct ServiceTotalsView {
 }
 
 impl SearchResultView {
-    /// Whether it is known that there is no service at all.
+    /// Whether the searched namespaces have no service at all, as opposed to no match. Pages then explain how to
+    /// register the first instance. False if the visitor may not see the totals.
     pub(super) fn is_empty(&self) -> bool {
         self.totals.as_ref().is_some_and(|totals| totals.services == 0) && self.services.is_empty()
     }
@@ -80,7 +81,8 @@ impl ServiceRow {
         service_url(&self.namespace, &self.group, &self.name)
     }
 
-    /// Its state in a word, and the class of its color.
+    /// The state of the service in a word, and the CSS class of its color. A service that has vanished without losing
+    /// instances is shown as vanished, not as a failure.
     pub(super) fn state(&self, text: &Texts) -> (&'static str, &'static str) {
         if self.vanished && self.lost == 0 {
             (text.vanished, "idle")

@@ -18,12 +18,13 @@ macro_rules! texts {
 }
 
 impl Texts {
-    /// The texts of a language. English if it is unknown.
+    /// The Chinese texts if the language `code` begins with `zh`, and the English texts otherwise.
     pub(super) fn of(code: &str) -> &'static Self {
         if code.starts_with("zh") { &CHINESE } else { &ENGLISH }
     }
 
-    /// The language that the visitor chose, or the first one that the browser wants and the console has.
+    /// The texts for a request: in the language that the visitor chose (a cookie), or else in the first language of
+    /// `Accept-Language` that the console has.
     pub(super) fn for_browser(headers: &HeaderMap) -> &'static Self {
         let text = |name| headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
         let chosen = text(header::COOKIE).split(';').filter_map(|pair| pair.trim().split_once('='));

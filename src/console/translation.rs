@@ -53,7 +53,8 @@ const CHINESE: [(&str, &str); 41] = [
     ("'after' must be {}", "翻页链接已失效。"),
 ];
 
-/// The texts that the `{}` of a pattern stand for. None if the message does not match.
+/// Matches a whole `message` against a `pattern` in which `{}` stands for any text. Returns the text of each `{}`, to
+/// be filled into the translation. `None` if the message does not match.
 fn captures<'a>(pattern: &str, message: &'a str) -> Option<Vec<&'a str>> {
     let mut parts = pattern.split("{}").peekable();
     let mut rest = message.strip_prefix(parts.next()?)?;
@@ -67,8 +68,8 @@ fn captures<'a>(pattern: &str, message: &'a str) -> Option<Vec<&'a str>> {
     rest.is_empty().then_some(found)
 }
 
-/// An error of the API in the language of a page. For an unknown one, a sentence about its status comes before the
-/// English text.
+/// Translates an error message of the API into the language of `text`. For English the message stays as it is. A
+/// message without a Chinese translation is kept in English, after a Chinese phrase that describes `status`.
 pub(super) fn translate(text: &Texts, status: StatusCode, message: &str) -> String {
     if text.code != "zh" {
         return message.to_owned();
@@ -91,7 +92,8 @@ pub(super) fn translate(text: &Texts, status: StatusCode, message: &str) -> Stri
     format!("{kind}（{message}）")
 }
 
-/// `GET /console/translation?status=&message=`, for the errors that the script gets.
+/// `GET /console/translation?status=&message=`: translates an error message of the API into the visitor's language. The
+/// script of the console needs this for the errors of the requests that it sends to the API itself.
 pub(super) fn serve(request: &Request) -> String {
     let params = params(request.uri());
     let [status, message] = ["status", "message"]

@@ -45,7 +45,7 @@ pub(super) enum PageError {
 }
 
 impl PageError {
-    /// Whether what was asked for does not exist.
+    /// Whether the API answered with status 404.
     pub(super) fn is_not_found(&self) -> bool {
         matches!(self, Self::Api { status: StatusCode::NOT_FOUND, .. })
     }
@@ -137,7 +137,7 @@ impl Visit {
         self.params.iter().find(|(key, _)| key == name).map_or("", |(_, value)| value.trim())
     }
 
-    /// All values of a parameter.
+    /// All values of the query parameter `name`, as they are in the URL. Unlike `param`, this does not trim them.
     pub(super) fn all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
         self.params.iter().filter(move |(key, _)| key == name).map(|(_, value)| value.as_str())
     }
@@ -200,7 +200,8 @@ impl Visit {
         }
     }
 
-    /// Like [`Visit::ask`], for operations of the Nacos API, which wrap their data.
+    /// Sends a GET request to the Nacos API with the visitor's permissions, and parses the member `data` of the
+    /// response, in which that API wraps its results.
     pub(super) async fn ask_nacos<'a, T: DeserializeOwned>(
         &self,
         path: &str,
@@ -209,8 +210,8 @@ impl Visit {
         T::deserialize(&self.get(url(path, query)).await?["data"]).map_err(|error| broken(path, &error))
     }
 
-    /// Sends a GET request to the API in this process, as the visitor. Returns a `Value`, so that the JSON parser is
-    /// not compiled again for each type of response.
+    /// Sends a GET request to the API in this process, as the visitor. A status other than 2xx becomes
+    /// `PageError::Api`. Returns a `Value`, so that the JSON parser is not compiled again for each type of response.
     async fn get(&self, url: String) -> Result<Value, PageError> {
         let mut request = Request::get(&url).body(Body::empty()).map_err(|error| broken(&url, &error))?;
         *request.headers_mut() = self.headers.clone();

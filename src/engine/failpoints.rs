@@ -51,7 +51,8 @@ impl Bug {
     }
 }
 
-/// The list to push to the subscribers of a service. With [`Bug::PushOldView`] it is sometimes the one before the last.
+/// Returns `new`, the encoded list to push for a service. If [`Bug::PushOldView`] is planted, it sometimes returns the
+/// list from two changes ago instead, to prove that the tests notice a stale push.
 pub(crate) fn hosts(service: &ServiceKey, new: Bytes) -> Bytes {
     static BEFORE: Mutex<BTreeMap<String, [Bytes; 2]>> = Mutex::new(BTreeMap::new());
     if !Bug::PushOldView.is_planted() {

@@ -31,7 +31,9 @@ impl User {
         Self { name: name.into(), password: hash.into(), logouts: BTreeSet::new() }
     }
 
-    /// Whether a token ended with a logout. If it is so old that its logout may be forgotten, it counts as ended.
+    /// Whether a token must be refused because of a logout. Only `limits::LOGOUTS` logouts are remembered. Once there
+    /// are that many, a token that expires before all of them also counts as logged out, because its logout may be
+    /// forgotten.
     pub fn has_logged_out(&self, token: &TokenId) -> bool {
         self.logouts.contains(token) || (self.logouts.len() >= limits::LOGOUTS && self.logouts.first() > Some(token))
     }
@@ -106,7 +108,8 @@ impl Action {
         }
     }
 
-    /// Whether this permission includes `needed`.
+    /// Whether a permission with this action allows `needed`. `ReadWrite` allows all actions, and `Write` does not
+    /// allow `Read`.
     pub fn includes(self, needed: Self) -> bool {
         self == Self::ReadWrite || self == needed
     }
@@ -148,7 +151,7 @@ pub enum ResourceKind {
 }
 
 impl ResourceKind {
-    /// The text before the name.
+    /// The text that precedes the name of a service or config in a permission's resource: `naming/` or `config/`.
     pub fn prefix(self) -> &'static str {
         match self {
             Self::Services => "naming/",
@@ -163,8 +166,9 @@ impl Resource {
         &self.0
     }
 
-    /// The patterns for namespace, group, and kind with name. Names may contain `:`, but no `/`. Missing parts stand
-    /// for all if the text ends with `*`.
+    /// Splits the resource into its patterns for the namespace, the group, and the kind with the name
+    /// (`naming/orders`). Groups and names may contain `:`. In `*` and `namespace:*` the missing parts are `*`. In
+    /// other texts with too few parts they are empty.
     fn parts(&self) -> (&str, &str, &str) {
         let Some((namespace, rest)) = self.0.split_once(':') else {
             return if self.0 == "*" { ("*", "*", "*") } else { (&self.0, "", "") };
@@ -271,8 +275,8 @@ pub enum AccessOperation {
 }
 
 impl AccessOperation {
-    /// Names the user or role that the operation changes, such as `role dev of user bob`. `None` for changes of token
-    /// keys.
+    /// Names the user or role that the operation changes, such as `role dev of user bob`, for the audit trail. `None`
+    /// for changes of token keys.
     pub fn subject(&self) -> Option<String> {
         Some(match self {
             Self::CreateUser(user) | Self::CreateFirstAdmin(user) | Self::SetPassword(user) => {

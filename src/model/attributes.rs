@@ -48,7 +48,8 @@ impl Sdk {
         }
     }
 
-    /// Whether it may connect to another node after a `ConnectResetRequest`. Python 3.2.0 and Rust 0.8.3 ignore that.
+    /// Whether this SDK may connect to another node after a `ConnectResetRequest`, so that rebalancing can move its
+    /// connections. Python 3.2.0 and Rust 0.8.3 ignore that request.
     pub fn obeys_resets(self) -> bool {
         !matches!(self, Self::Python | Self::Rust)
     }

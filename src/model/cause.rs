@@ -148,12 +148,12 @@ impl Cause {
         }
     }
 
-    /// Whether a lease has run out.
+    /// Whether a publication ended because its lease ran out, after it had lost its node or its connection.
     pub fn is_lease_over(&self) -> bool {
         matches!(self, Cause::LeaseOver(_) | Cause::ReconnectLeaseOver(_))
     }
 
-    /// Who asked for it over HTTP, if that is known.
+    /// Who asked for the change over HTTP, if that is known, even if another node took the request.
     pub(crate) fn requester(&self) -> Option<&Requester> {
         match self.origin().0 {
             Cause::Request(by) | Cause::Committed(Some(by)) => Some(by),

@@ -26,17 +26,20 @@ impl ClientId {
         Self(format!("{accepted}-{node:08x}{serial:x}_{}_{}", peer.ip(), peer.port()).into())
     }
 
-    /// The client of an ephemeral instance, or of a subscriber, that is known by its address.
+    /// The id `<ip>:<port>#true` of an HTTP client, which publishes an ephemeral instance or subscribes at this
+    /// address.
     pub fn address(ip: &str, port: u16) -> Self {
         Self(format!("{ip}:{port}#true").into())
     }
 
-    /// The publisher of a persistent instance.
+    /// The id `<ip>:<port>#false` of the client that stands as the publisher of the persistent instance at this
+    /// address.
     pub fn persistent(ip: &str, port: u16) -> Self {
         Self(format!("{ip}:{port}#false").into())
     }
 
-    /// The publisher of an imported instance.
+    /// The id of the client that stands as the publisher of an instance imported from `origin`. Each origin and address
+    /// has its own: `import/<origin>/<cluster>#<ip>:<port>`.
     pub fn imported(origin: &str, Address { ip, port, cluster }: &Address) -> Self {
         Self(format!("import/{origin}/{cluster}#{ip}:{port}").into())
     }
@@ -64,7 +67,7 @@ impl ClientId {
         self.0.contains('#')
     }
 
-    /// The client that gets UDP pushes at `address`.
+    /// The id of the HTTP subscriber that gets UDP pushes at `address`.
     pub fn reached_at(address: SocketAddr) -> Self {
         Self::address(&address.ip().to_string(), address.port())
     }

@@ -23,7 +23,7 @@ impl ClusterFilter {
         if list.len() > limits::CLUSTERS { Err(ParamError::Length("clusters", limits::CLUSTERS)) } else { Ok(()) }
     }
 
-    /// The memory that it takes.
+    /// The approximate heap memory of the cluster names, which counts against memory limits.
     pub fn bytes(&self) -> usize {
         self.0.iter().map(|name| size_of_val(name) + name.len()).sum()
     }

@@ -132,7 +132,7 @@ impl CommittedKey {
 }
 
 impl CommittedValue {
-    /// Its key.
+    /// The key under which the state machine stores this value.
     pub fn key(&self) -> CommittedKey {
         match self {
             CommittedValue::Service { service, .. } => CommittedKey::Service(service.clone()),
@@ -160,7 +160,8 @@ impl CommittedValue {
         }
     }
 
-    /// The namespace whose content this value is. None for values of the whole cluster, for history, and for drains.
+    /// The namespace that this value belongs to, for the backup and restore of one namespace. `None` for values of the
+    /// whole cluster, for former versions of configs, and for drains.
     pub fn namespace(&self) -> Option<&str> {
         match self {
             CommittedValue::Service { service, .. }

@@ -78,7 +78,8 @@ impl ChangedBy {
         Self { at, user: user.unwrap_or_default(), address: format_compact!("{from}"), ..Self::default() }
     }
 
-    /// The author, or else the user. None if there is neither.
+    /// The name to show as the maker of the change: the author that the request named, or else the user who was logged
+    /// in. `None` if there is neither.
     pub fn name(&self) -> Option<&str> {
         [&self.author, &self.user].into_iter().find(|name| !name.is_empty()).map(CompactString::as_str)
     }
@@ -236,7 +237,8 @@ impl Precondition {
         if md5.is_empty() { Self::None } else { Self::Md5OrAbsent(md5.into()) }
     }
 
-    /// Whether it holds for a config with this MD5, which is empty if there is none.
+    /// Whether the precondition allows a change of a config whose current MD5 is `md5`. Pass an empty text if the
+    /// config does not exist.
     pub fn holds(&self, md5: &str) -> bool {
         match self {
             Self::None => true,

@@ -47,8 +47,8 @@ impl ConfigContent {
         self.len() == 0
     }
 
-    /// Uses the bytes at the end of an encoded value instead of its own, if they are the same. So they are in memory
-    /// once.
+    /// If `encoded`, the encoding of the whole config, ends with the compressed content, points to those bytes and
+    /// drops the own copy. So the content is in memory only once. Does nothing otherwise.
     pub(crate) fn share(&mut self, encoded: &Bytes) {
         if encoded.ends_with(&self.0) {
             self.0 = encoded.slice(encoded.len() - self.0.len()..);

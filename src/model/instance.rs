@@ -104,12 +104,14 @@ pub enum InstanceError {
 pub struct IdGeneratorError;
 
 impl InstanceId {
-    /// An id that is to be generated when the instance is published (Nacos generator `snowflake`).
+    /// A placeholder id for an instance that asks for the Nacos generator `snowflake`. The node replaces it with a
+    /// generated id when the instance is published.
     pub fn pending() -> Self {
         Self::Given(Box::default())
     }
 
-    /// Whether this is [`InstanceId::pending`].
+    /// Whether the id is still the placeholder [`InstanceId::pending`], which the node must replace with a generated
+    /// id.
     pub fn is_pending(&self) -> bool {
         matches!(self, Self::Given(id) if id.is_empty())
     }
@@ -152,7 +154,8 @@ impl Instance {
         }
     }
 
-    /// Whether the instance's metadata sets a valid heartbeat timeout or delete timeout.
+    /// Whether the instance's metadata sets a valid heartbeat timeout or delete timeout. The timeouts of such an
+    /// instance are not extended when another node falls silent.
     pub fn has_own_timeouts(&self) -> bool {
         [HEART_BEAT_TIMEOUT, IP_DELETE_TIMEOUT].iter().any(|key| self.metadata.number(key).is_some())
     }
@@ -192,7 +195,7 @@ impl Instance {
         })
     }
 
-    /// About how many bytes it takes to keep this.
+    /// The approximate memory of the instance in bytes, including its texts and metadata.
     pub fn bytes(&self) -> usize {
         let id = if let InstanceId::Given(id) = &self.id { id.len() } else { 0 };
         size_of::<Self>() + self.ip.len() + self.cluster.len() + id + self.metadata.kept_bytes()
@@ -238,7 +241,8 @@ impl Published {
         }
     }
 
-    /// About how many bytes it takes to keep this.
+    /// The approximate memory of the instances plus a fixed overhead for the publication. It counts against the memory
+    /// limit of the client.
     pub fn bytes(&self) -> usize {
         const PUBLICATION: usize = 512;
         self.instances().iter().map(Instance::bytes).sum::<usize>() + PUBLICATION
@@ -250,7 +254,7 @@ impl Published {
         self.instances().len().max(self.bytes() / 1024)
     }
 
-    /// The instances, to be completed before they are published.
+    /// The instances for changing in place, for example to fill in generated ids or to set their health.
     pub fn instances_mut(&mut self) -> &mut [Instance] {
         match self {
             Published::One(instance) => std::slice::from_mut(instance),

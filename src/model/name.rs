@@ -178,7 +178,8 @@ fn is_space(c: char) -> bool {
 }
 
 impl ClusterVersion {
-    /// The first version that can decode a service with these names. Roster 0.1 had the stricter rules of Nacos 2.3.
+    /// The lowest cluster version in which all nodes can decode a service with these names. Roster 0.1 had the stricter
+    /// rules of Nacos 2.3, so other names are refused until the cluster is upgraded.
     pub fn of_service(namespace: &str, group: &str, name: &str) -> Self {
         let is_strict =
             namespace.chars().all(is_word) && group.is_ascii() && !name.chars().skip(1).any(is_space_or_ideograph);

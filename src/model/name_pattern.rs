@@ -69,7 +69,7 @@ impl NamePattern {
         }
     }
 
-    /// Whether it matches a service or a config.
+    /// Whether the pattern matches the name of a service or config: its kind, its namespace, its group and its name.
     pub fn matches(&self, name: &WatchedName) -> bool {
         let (kind, namespace, group, name) = match name {
             WatchedName::Service(key) => (ResourceKind::Services, &key.namespace, &key.group, &key.name),
@@ -83,7 +83,7 @@ impl NamePattern {
         self.group.matches(group) && self.name.matches(name)
     }
 
-    /// The only group that it matches, if there is only one.
+    /// The group of the pattern if it has no wildcard, so that a search can skip all other groups.
     pub fn group(&self) -> Option<&str> {
         if let PatternPart::Is(group) = &self.group { Some(group) } else { None }
     }

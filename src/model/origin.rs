@@ -38,7 +38,7 @@ impl Origin {
         name != Self::NACOS && name != Self::KUBERNETES
     }
 
-    /// Its settings, if it is a running migration.
+    /// The settings of the migration from Nacos. `None` for other kinds of origins, and after the migration has ended.
     pub fn migration(&self) -> Option<&Migration> {
         if let Some(OriginSettings::Nacos(migration)) = &self.settings { Some(migration) } else { None }
     }

@@ -79,7 +79,8 @@ impl ProbePace {
         Ok(())
     }
 
-    /// These values, and those of `before` where nothing is set.
+    /// Fills each value that is not set here from `before`, so that an update of a cluster keeps the probe timing that
+    /// it does not mention.
     #[must_use]
     pub fn or(self, before: Self) -> Self {
         Self {

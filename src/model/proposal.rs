@@ -42,7 +42,8 @@ impl Proposal {
         if let Self::Requested(_, change) = self { change } else { self }
     }
 
-    /// The first cluster version that has this kind of proposal, and all the fields that it uses.
+    /// The first cluster version that has this kind of proposal, and all the fields that it uses. A cluster with a
+    /// lower version refuses the proposal, because some members might not understand it.
     pub fn since(&self) -> ClusterVersion {
         match self {
             Self::Requested(_, change) => change.since(),

@@ -18,7 +18,8 @@ pub struct Version {
 }
 
 impl Version {
-    /// A placeholder version that is older than all versions that a node makes.
+    /// A placeholder that is older than all versions that a node makes. The first version of a new publication is
+    /// derived from it.
     pub fn initial(node: NodeId) -> Self {
         Self { time: SteadyTime::default(), heard: HybridTime::default(), node }
     }
@@ -81,7 +82,8 @@ pub struct PublicationState {
 }
 
 impl PublicationState {
-    /// Whether it is gone because its client has moved. The successor may have ended as well.
+    /// Whether this publication was removed because its client moved and a successor took over its addresses. The
+    /// successor may have ended as well.
     pub fn is_replaced(&self) -> bool {
         self.ended == Some(Cause::Replaced) || self.successor.is_some()
     }
@@ -109,8 +111,8 @@ impl Publication {
         self.published = self.published.next();
     }
 
-    /// Whether the client registered the same instances again after `before`. A [`Publication::rerank`] is no
-    /// registration.
+    /// Whether this publication is a new registration of the same instances as in `before`, which the flight recorder
+    /// shows as a restart. A [`Publication::rerank`] is no registration.
     pub fn is_restart_of(&self, before: &Self) -> bool {
         let is_rerank = self.rank != before.rank && self.published == before.published.next();
         self.published != before.published && !is_rerank && self.content.instances() == before.content.instances()

@@ -102,6 +102,7 @@ const CHECK_TIMES: &str = "checkTimes";
 const STATUS: &str = "overriddenServerStatus";
 
 impl SwitchRow {
+    /// The default value of the switch, parsed from the JSON in the table.
     fn default(&self) -> Value {
         serde_json::from_str(self.default).expect("the table has JSON")
     }
@@ -166,12 +167,12 @@ impl Switches {
         self.flag(DEFAULT_EPHEMERAL)
     }
 
-    /// The pause between heartbeats of clients that have no own setting.
+    /// The heartbeat interval that HTTP clients are told to use, unless the metadata of their instance sets one.
     pub fn client_beat(&self) -> Millis {
         self.0[CLIENT_BEAT].as_u64().unwrap_or_default()
     }
 
-    /// How long clients may use a list without asking again.
+    /// How long clients may use an instance list without asking again. Lists carry it as `cacheMillis`.
     pub fn push_cache(&self) -> Millis {
         self.0[PUSH_CACHE].as_u64().unwrap_or_default()
     }
@@ -199,7 +200,8 @@ impl Switches {
         urls.filter_map(|(beginning, status)| Some((beginning.as_str(), u16::try_from(status.as_u64()?).ok()?)))
     }
 
-    /// The status that operators set, or else [`ServerStatus::Up`].
+    /// The status that operators set with the switch `overriddenServerStatus`, or else [`ServerStatus::Up`]. It does
+    /// not show the real state of the node.
     pub fn server_status(&self) -> ServerStatus {
         self.0[STATUS].as_str().and_then(ServerStatus::named).unwrap_or(ServerStatus::Up)
     }

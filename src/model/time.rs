@@ -168,7 +168,8 @@ impl HybridClock {
         here.max(floor.min(limit))
     }
 
-    /// Whether a time comes from a clock that is too far ahead to be followed.
+    /// Whether a time of another node is more than `limits::FOLLOWED_MILLIS` ahead of this clock. Such a time comes
+    /// from a wrong clock, and must not be followed.
     pub fn is_skewed(&mut self, now: Now, time: HybridTime) -> bool {
         time.millis() > self.now(now).saturating_add(limits::FOLLOWED_MILLIS)
     }

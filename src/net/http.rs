@@ -15,7 +15,8 @@ pub fn client_builder(mut tls: ClientConfig) -> ClientBuilder {
     Client::builder().use_preconfigured_tls(tls).http1_only().no_proxy().redirect(Policy::none())
 }
 
-/// Like [`client_builder`], for servers without TLS. The client trusts no certificate.
+/// Prepares an HTTP client for servers without TLS. It uses no proxy and follows no redirects. It trusts no
+/// certificate, so each `https` request fails.
 pub fn plaintext_client_builder() -> ClientBuilder {
     client_builder(tls::client(RootCertStore::empty(), None).expect("only a client certificate can be invalid"))
 }

@@ -2,7 +2,8 @@
 
 use std::{error::Error, io, iter};
 
-/// Searches the error and its causes for a refused connection.
+/// Whether `error` or any of its causes is a refused connection. Then nothing listens at the address, and the request
+/// was certainly not sent.
 pub fn is_refused(error: &(dyn Error + 'static)) -> bool {
     iter::successors(Some(error), |&error| error.source())
         .filter_map(|error| error.downcast_ref::<io::Error>())

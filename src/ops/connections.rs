@@ -107,7 +107,8 @@ impl Ops {
         ConnectionsAnswer { count: self.connections.len() as u64, cpu, load, can_rebalance }
     }
 
-    /// The connections and the load of all nodes that respond, sorted by address.
+    /// Asks all nodes, including this one, for their number of client connections and their load. The responses are
+    /// sorted by address. Nodes that are down or do not respond are left out.
     pub async fn connection_counts(&self) -> NodeResponses<ConnectionsAnswer> {
         self.ask_nodes(ConnectionsRequest::default()).await
     }
@@ -172,9 +173,9 @@ impl Ops {
         true
     }
 
-    /// Nodes that are more than `factor` above the average ask all their surplus clients at once to connect to another
-    /// node. `factor` is a fraction of the average number of connections. Does not wait until the clients have moved.
-    /// Fails if a node that is not down is silent or not ready.
+    /// Rebalances in a single round, for the loader API of Nacos. Each node that is more than `factor` (a fraction of
+    /// the average) above the average number of connections asks all its surplus clients at once to connect to another
+    /// node. Does not wait until the clients have moved. Fails if a node that is not down is silent or not ready.
     pub async fn balance_connections(&self, factor: f64) -> Result<(), RebalanceError> {
         let policy = RebalancePolicy { tolerance: factor, min_tolerance: 0.0, step: 1.0 };
         self.move_surplus(&self.movable_counts().await?, policy, &mut RebalanceProgress::default()).await;

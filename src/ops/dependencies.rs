@@ -46,6 +46,8 @@ pub struct Dependencies {
 struct DependencyCounts(BTreeMap<(Option<Arc<ServiceKey>>, CompactString), u64>);
 
 impl DependencyCounts {
+    /// Adds `clients` connections to the count of `service`, or to that of `app` for a caller that registers no
+    /// service.
     fn add(&mut self, service: Option<Arc<ServiceKey>>, app: &str, clients: u64) {
         *self.0.entry((service, app.into())).or_default() += clients;
     }
@@ -69,6 +71,7 @@ impl DependencyCounts {
         all.map(|((service, app), clients)| Dependency { service: service.map(Arc::unwrap_or_clone), app, clients })
     }
 
+    /// Converts the counts for a response to another node. Only the first `MAX_NAMED` dependencies are kept.
     fn encode(self) -> Vec<proto::Dependency> {
         let encode = |Dependency { service, app, clients }| {
             let service = service.as_ref().map(encode_service);
@@ -109,7 +112,8 @@ fn of_service(views: &Views, key: &ServiceKey, with_callees: bool) -> proto::Ser
 }
 
 impl Ops {
-    /// The dependencies of a service on all nodes, and the nodes that did not respond.
+    /// Finds the callers and the callees of a service among the clients of all nodes, without the services that the
+    /// principal may not read. Also returns the nodes that did not respond.
     pub async fn dependencies(
         self: &Arc<Self>,
         principal: &Principal,

@@ -74,7 +74,8 @@ pub struct DrainReport {
     pub down_nodes: Vec<CompactString>,
 }
 
-/// Whether a node knows of the drain, and none of its clients uses the instance.
+/// Whether a node's answer says that it has applied the drain, that all its subscribers have acknowledged a list
+/// without the instance, and that the lists read over HTTP or DNS have expired.
 fn is_complete(progress: &DrainAnswer) -> bool {
     progress.known && progress.count == 0 && progress.readers == 0
 }
@@ -237,7 +238,8 @@ impl Ops {
         }
     }
 
-    /// Nodes that went down lately. Their clients may still be looking for another node.
+    /// The addresses of the nodes that are down and were last heard within `FAILOVER_MILLIS`. A drain must wait for
+    /// them, because their clients may still use an old list while they look for another node.
     fn recently_down(&self) -> impl Iterator<Item = CompactString> {
         let members = self.connections.runtime().members().into_iter();
         let down = members.filter(|member| member.peer.state == MemberState::Down);

@@ -64,6 +64,7 @@ pub struct ExplainReport {
     pub down: Vec<CompactString>,
 }
 
+/// Decodes another node's answer into the id of that node and its events. None if the answer names no node.
 fn decode_events(ExplainAnswer { events, begins, cut, node }: ExplainAnswer) -> Option<(NodeId, FoundEvents)> {
     // Events that this version does not know are left out.
     let events = events.iter().filter_map(|event| decode(event).ok()).collect();

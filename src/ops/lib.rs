@@ -141,7 +141,7 @@ impl Ops {
         })
     }
 
-    /// The members of the cluster.
+    /// This node's current view of the cluster: its own address and phase, and the other members with their states.
     pub fn cluster(&self) -> Arc<Cluster> {
         self.connections.runtime().cluster()
     }

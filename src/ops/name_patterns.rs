@@ -45,7 +45,8 @@ impl NamePatterns<'_> {
 }
 
 impl Ops {
-    /// All services that match, sorted by namespace, group and name.
+    /// The services of the authorized namespace that match both patterns and the condition `wanted`, each with its
+    /// current view, sorted by namespace, group and name. Fails while this node does not have all data.
     pub fn matching_services<'a>(
         &'a self,
         search: &'a NamePatterns<'_>,

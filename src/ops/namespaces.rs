@@ -9,7 +9,8 @@ use roster_model::{DEFAULT_NAMESPACE, Namespace, ResourceKind};
 use crate::{Ops, OpsError};
 
 impl Ops {
-    /// The namespaces in which the principal may read something, by id. Each has its details if somebody created it.
+    /// The namespaces in which the principal may read services or configs, by id. Besides created namespaces these are
+    /// the default one, those in use, and those that the user's permissions name. Only a created one has details.
     pub fn visible_namespaces(
         &self,
         principal: &Principal,

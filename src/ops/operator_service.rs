@@ -32,7 +32,8 @@ use crate::{
 /// Limit for a list in one response to another node, in bytes. More than 100,000 subscribers fit.
 const ANSWER_BYTES: usize = MESSAGE_BYTES / 4;
 
-/// The first entries of a list that have room in a response.
+/// Takes entries from the start of a list while they fit into `ANSWER_BYTES` together, so that the response to another
+/// node stays within the message limit. `bytes` gives the size of an entry.
 fn fitting<T>(all: impl Iterator<Item = T>, bytes: impl Fn(&T) -> usize) -> Vec<T> {
     let mut room = ANSWER_BYTES;
     let fits = |one: &T| {
@@ -50,7 +51,8 @@ fn unavailable(error: impl Display) -> Status {
 /// Answers the requests of other nodes.
 struct OperatorService(Arc<Ops>);
 
-/// Adds the gRPC service to the routes of the cluster port.
+/// Adds to the routes of the cluster port the gRPC service through which other nodes ask this node for its part of a
+/// cluster-wide result, such as its subscribers or its findings.
 pub fn add_operator_service(routes: Routes, ops: Arc<Ops>) -> Routes {
     routes.add_service(OperatorServer::new(OperatorService(ops)))
 }

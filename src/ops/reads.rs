@@ -20,12 +20,14 @@ use crate::Ops;
 pub struct AllServices(pub Option<CompactString>);
 
 impl Protected for AllServices {
+    /// What the caller needs a permission for: all services of the namespace, or of all namespaces.
     fn target(&self) -> AccessTarget {
         AccessTarget::Services(self.0.as_deref().map_or_else(ResourcePath::everything, ResourcePath::namespace))
     }
 }
 
-/// All services, for the tracker of losses. Whoever reads from it must leave out what their principal may not read.
+/// The views of all services for the tracker of losses, without a permission check and even while this node lacks data.
+/// Whoever shows the results must leave out what their principal may not read.
 pub(super) fn tracked_views(runtime: &Runtime) -> &Views {
     runtime.reader().views()
 }

@@ -118,7 +118,7 @@ impl Ops {
     }
 }
 
-/// Whether two values differ only in when and by whom they were written.
+/// Whether two values are equal, apart from when and by whom they were written, so that a restore can skip the write.
 fn is_same(one: &CommittedValue, other: &CommittedValue) -> bool {
     match (one, other) {
         (CommittedValue::Config(one), CommittedValue::Config(other)) => one.has_same_content(other),

@@ -37,7 +37,7 @@ impl Ops {
 }
 
 impl OtherNodes {
-    /// The nodes that are not down.
+    /// The other nodes that are not down, including suspect ones. Requests are sent to these nodes.
     pub(super) fn alive(&self) -> impl Iterator<Item = &Peer> {
         self.cluster.peers.iter().filter(|peer| peer.state != MemberState::Down)
     }

@@ -58,6 +58,7 @@ pub struct SubscriberSummary {
 }
 
 impl SubscriberSummary {
+    /// Describes one subscription to `service`. The port is 0 for a client over gRPC.
     fn new(service: ServiceKey, subscription: &Subscription) -> Self {
         let client = &subscription.client.id;
         let attributes = subscription.attributes();
@@ -84,6 +85,7 @@ impl SubscriberSummary {
         }
     }
 
+    /// Converts a subscriber that another node has sent. Fails if its service or its port is invalid.
     fn decode(message: proto::Subscriber) -> Result<Self, MessageError> {
         let proto::Subscriber { service, ip, port, agent, app, clusters } = message;
         Ok(Self {

@@ -59,7 +59,8 @@ pub enum WatchStart {
 impl FromStr for WatchStart {
     type Err = RevisionError;
 
-    /// Reads the revision in a request. It may be empty, or `now`.
+    /// Parses the revision in a watch request. An empty text asks for a snapshot, `now` for only the changes from now
+    /// on, and anything else must be the revision at which to resume.
     fn from_str(text: &str) -> Result<Self, RevisionError> {
         match text {
             "" => Ok(Self::Nothing),
@@ -179,7 +180,8 @@ fn mask(rules: &AccessRules, principal: &Principal) -> u64 {
 }
 
 impl Watches {
-    /// Watches of a node.
+    /// Creates the entry point for the watches of a node. All its clones share one quota of `limits::WATCHES` open
+    /// watches.
     pub fn new(connections: Arc<Connections>, group: Arc<dyn Consensus>, authorizer: Arc<Authorizer>) -> Self {
         Self { connections, group, authorizer, free: Quota::new(limits::WATCHES) }
     }
@@ -342,7 +344,8 @@ impl Watch {
 }
 
 impl ServiceInTransit {
-    /// The next part of the service. None if all of it was sent.
+    /// Takes the next part of the service's update, with at most `limits::WATCHED_INSTANCES` addresses. Only the first
+    /// part has the settings and `replace`. None when all parts were taken.
     fn next(&mut self) -> Option<ServiceUpdate> {
         let some: Vec<Address> = self.rest.by_ref().take(limits::WATCHED_INSTANCES).collect();
         let replace = std::mem::take(&mut self.replace);

@@ -24,7 +24,9 @@ pub struct CpuLimit {
 }
 
 impl CpuLimit {
-    /// Allows a child of this process `cores` cores, for example 0.15. Fails without `/proc`.
+    /// Starts a thread that limits the child process `pid` to the CPU time of `cores` cores, for example 0.15, by
+    /// pausing it with `SIGSTOP` and resuming it with `SIGCONT`. The limit lasts until it is lifted or dropped. Fails
+    /// if the process cannot be read in `/proc`.
     pub fn start(pid: u32, cores: f64) -> Result<Self> {
         let process = Pid::from_raw(pid.try_into()?).context("0 is no process id")?;
         let mut before = ProcessStats::take(pid)?;

@@ -12,8 +12,8 @@ use tokio::net::TcpSocket;
 /// might be taken.
 const PORTS: Range<u16> = 10_000..28_000;
 
-/// Finds main ports. The ports above them for gRPC and for other nodes are free too. Two calls in one process return
-/// ranges that do not overlap. Fails if there are too few.
+/// Finds free main ports for `count` nodes, whose gRPC and cluster ports are free too. Two calls in one process return
+/// different ports. The ports are not reserved, so another program may still take one. Fails if there are too few.
 pub fn free_ports(count: usize) -> Result<Vec<u16>> {
     static NEXT: Mutex<u16> = Mutex::new(0);
     let mut next = NEXT.lock();

@@ -73,8 +73,8 @@ pub fn written_bytes(pid: u32) -> Result<u64> {
     bytes.with_context(|| format!("{path} has no write_bytes"))
 }
 
-/// CPU time by thread. Threads that end meanwhile are left out. Empty if the kernel has no schedstat; then the ticks
-/// are used.
+/// Reads the CPU time of each thread of a process, in nanoseconds by thread id. Threads that end meanwhile are left
+/// out. Empty if the kernel has no `schedstat` files; `cpu_since` then uses the coarser clock ticks.
 fn threads(pid: u32) -> BTreeMap<u32, u64> {
     let Ok(entries) = fs::read_dir(format!("/proc/{pid}/task")) else { return BTreeMap::new() };
     entries
@@ -87,8 +87,8 @@ fn threads(pid: u32) -> BTreeMap<u32, u64> {
         .collect()
 }
 
-/// Returns utime + stime of a line of `/proc/PID/stat`. The command name may contain spaces and brackets, so fields
-/// count from its end.
+/// Parses the CPU time of a process (user plus system), in ticks of 10 ms, from `/proc/PID/stat`. The command name may
+/// contain spaces and brackets, so the fields are counted from the end of that name.
 fn cpu_ticks(stat: &str) -> Option<u64> {
     let (_, fields) = stat.rsplit_once(')')?;
     let mut fields = fields.split_ascii_whitespace().skip(11);
@@ -133,7 +133,8 @@ pub struct ResourceUsage {
 }
 
 impl ResourceMeter {
-    /// Starts to measure these processes. Fails if the statistics of one cannot be read.
+    /// Starts to measure the CPU time and the memory of the processes `pids`, and the CPU time of this process. Fails
+    /// if one of `pids` cannot be read in `/proc`.
     pub fn start(pids: &[u32]) -> Result<Self> {
         let start = ProcessStats::of(pids)?;
         let own_start = ProcessStats::take(std::process::id()).ok();

@@ -25,18 +25,19 @@ impl Clock {
         Self::with_wall(SystemTime::now)
     }
 
-    /// A clock with another source for the time of day.
+    /// Creates a clock that reads the time of day from `wall`, so that tests can set it. Ticks still come from Tokio's
+    /// monotonic clock, and count from this call.
     pub fn with_wall(wall: impl Fn() -> SystemTime + Send + Sync + 'static) -> Self {
         Self { start: Instant::now(), wall: Box::new(wall) }
     }
 
-    /// The current time.
+    /// The current monotonic tick together with the time of day, as the engine needs them for each input.
     pub fn now(&self) -> Now {
         let wall = (self.wall)().duration_since(UNIX_EPOCH).unwrap_or_default();
         Now { tick: self.tick(), wall: wall.as_millis() as u64 }
     }
 
-    /// The current monotonic time.
+    /// The current monotonic time, in milliseconds since this clock was created.
     pub fn tick(&self) -> Tick {
         Tick(self.start.elapsed().as_millis() as u64)
     }
@@ -46,7 +47,7 @@ impl Clock {
         self.start.elapsed()
     }
 
-    /// Completes at `tick`. Without one it never completes.
+    /// Sleeps until the monotonic time reaches `tick`. With `None` it never completes.
     pub async fn sleep_until(&self, tick: Option<Tick>) {
         match tick {
             Some(tick) => tokio::time::sleep_until(self.start + Duration::from_millis(tick.0)).await,

@@ -8,8 +8,10 @@ use roster_model::{CommittedChange, CommittedKey, SteadyTime, limits};
 use crate::Runtime;
 
 impl Runtime {
-    /// Applies these changes in their order. A snapshot can contain very many, so they are applied in parts, and the
-    /// lock is released in between. All changes of one service are in the same part, so no list is shown half changed.
+    /// Passes changes that Raft has committed to the engine. Blocks the thread while it waits for the node's lock.
+    ///
+    /// A snapshot can contain very many changes, so they are applied in parts, and the lock is released in between. The
+    /// changes of one service keep their order and are in the same part, so no list is shown half changed.
     pub fn committed(&self, changes: Vec<CommittedChange>) {
         for part in parts(changes) {
             let reply = self.handle(Input::Committed(part));
@@ -17,7 +19,8 @@ impl Runtime {
         }
     }
 
-    /// Like [`Runtime::committed`], for a thread that must not block.
+    /// Passes changes that Raft has committed to the engine, in parts like [`Runtime::committed`]. Waits for the node's
+    /// lock without blocking the calling thread, because Raft's thread must not block.
     pub async fn committed_without_blocking(self: &Arc<Self>, changes: Vec<CommittedChange>) {
         for part in parts(changes) {
             let reply = self.handle_without_blocking(Input::Committed(part)).await;

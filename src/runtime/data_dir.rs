@@ -52,10 +52,10 @@ pub struct DataDir {
 }
 
 impl DataDir {
-    /// Creates the directory if necessary, and locks it. Only this account can read it, because it has the key for
-    /// tokens.
+    /// Creates the directory if necessary, and locks it. Fails if another process has the lock. Removes the permissions
+    /// of other accounts from the directory and the node's files, because they contain the key for tokens.
     ///
-    /// Sets the umask of the process: the database creates its files by itself.
+    /// Also sets the umask of the whole process, because the database creates its files by itself.
     pub fn open(path: &Path) -> Result<Self, DataDirError> {
         let unwritable = |cause| DataDirError::Unwritable { path: path.to_owned(), cause };
         umask(Mode::RWXG | Mode::RWXO);
@@ -79,14 +79,16 @@ impl DataDir {
         self.path.join("events")
     }
 
-    /// Removes the id of the node and its ephemeral instances, so that it starts as a new node. The other members
-    /// ignore a node whose directory is older than a start that they have seen.
+    /// Deletes the file with the node's id and the journal of ephemeral instances, so that the node starts as a new
+    /// node. A node whose directory was rolled back needs this, because the other members ignore a node whose directory
+    /// is older than a start that they have seen.
     pub fn forget_node(&self) -> io::Result<()> {
         durable::remove(&self.entries.path)?;
         durable::remove(&self.path.join(node_id::NAME))
     }
 
-    /// The id of the node. It is created at the first start and never changes.
+    /// Reads the id of the node from its file. If there is no such file, as at the first start, creates a random id and
+    /// stores it. Fails if the file is damaged.
     pub fn node_id(&self) -> Result<NodeId, NodeIdFileError> {
         node_id::load_or_create_id(&self.path)
     }

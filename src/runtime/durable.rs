@@ -9,7 +9,8 @@ use std::{
 /// Suffix of files that are not complete yet.
 pub const UNFINISHED: &str = ".new";
 
-/// The temporary name for writing the file or directory `path`.
+/// Returns `path` with the suffix `.new`: the temporary name under which a file or directory is written before it is
+/// renamed to `path`.
 pub fn beside(path: &Path) -> PathBuf {
     let mut beside = path.as_os_str().to_owned();
     beside.push(UNFINISHED);
@@ -29,7 +30,8 @@ pub fn sync_parent(path: &Path) -> io::Result<()> {
     File::open(parent.unwrap_or(Path::new(".")))?.sync_all()
 }
 
-/// Replaces a file by the content that `write` writes. It is on disk when this returns.
+/// Creates or replaces the file `name` in `dir` with the content that `write` writes. A crash leaves either the old or
+/// the new file, never a part. The new file is on disk when this returns.
 pub fn replace(dir: &Path, name: &str, write: impl FnOnce(&mut File) -> io::Result<()>) -> io::Result<()> {
     let beside = dir.join(format!("{name}{UNFINISHED}"));
     let mut file = File::create(&beside)?;
@@ -39,7 +41,7 @@ pub fn replace(dir: &Path, name: &str, write: impl FnOnce(&mut File) -> io::Resu
     File::open(dir)?.sync_all()
 }
 
-/// Removes a file if it exists. This survives a power cut.
+/// Removes a file if it exists, and syncs its directory, so that the file does not come back after a power cut.
 pub fn remove(path: &Path) -> io::Result<()> {
     match fs::remove_file(path) {
         Ok(()) => sync_parent(path),

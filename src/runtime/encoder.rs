@@ -42,7 +42,8 @@ impl Encoder {
         Self { reader, waiting: VecDeque::new(), running: None, results: Vec::new() }
     }
 
-    /// Encodes a small list at once, and queues a large list for the blocking thread.
+    /// Encodes a small list at once, and queues a large list for the blocking thread. In both cases `results` later
+    /// returns the encoding.
     pub(super) fn add(&mut self, now: Tick, task: EncodeTask) {
         if task.instances() <= SMALL_SERVICE_INSTANCES {
             self.results.push(self.reader.encode(now, task));

@@ -63,7 +63,8 @@ impl Quota {
 }
 
 impl Share {
-    /// Changes the amount. Returns false and changes nothing if the party would hold too much.
+    /// Sets the amount of this share. Returns false and changes nothing if growing would take the party, with all its
+    /// shares together, above its limit. Shrinking always succeeds.
     pub(super) fn resize(&mut self, amount: usize) -> bool {
         let mut usage = self.quota.usage.lock();
         let before = usage.by_party.get(&self.party).copied().unwrap_or_default();

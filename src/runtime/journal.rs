@@ -93,11 +93,14 @@ struct JournalFile {
 }
 
 impl PublicationsFile {
+    /// Names the journal file in the data directory `dir`. Neither opens nor creates the file.
     pub(super) fn new(dir: &Path) -> Self {
         Self { path: dir.join("publications"), journal: Mutex::default() }
     }
 
-    /// Returns the time of the last write, and the current publications. An incomplete record at the end is ignored.
+    /// Reads the journal, and returns the time of its last write and the latest state of each publication that was not
+    /// removed. Empty if there is no file. An incomplete record at the end, as a crash leaves it, is ignored; other
+    /// damage is an error.
     fn load(&self) -> Result<(JournalTime, Vec<PublicationState>), PublicationsFileError> {
         let path = || self.path.clone();
         let mut file = match File::open(&self.path) {

@@ -83,7 +83,7 @@ pub struct Runtime {
     /// The tick at which the dispatcher last polled the engine.
     polled: AtomicU64,
     reader: Arc<Reader>,
-    /// The statistics after the last input.
+    /// A copy of the engine's statistics after its last input or poll, for reading without the node's lock.
     stats: Mutex<Stats>,
     /// The members as this node sees them.
     cluster: watch::Sender<Arc<Cluster>>,
@@ -99,13 +99,14 @@ pub struct Runtime {
 }
 
 impl Runtime {
-    /// Starts the runtime of a new node. New timestamps are above those of the last run, and the next ceiling is on
-    /// disk when this returns.
+    /// Creates the engine and its runtime. Nothing is sent until the caller runs `dispatch`. Reads and rewrites the
+    /// clock file, so that new timestamps are above those of the last run, and fails if that is not possible.
     pub fn start(settings: NodeSettings, membership: Membership, data: &DataDir) -> Result<Arc<Self>, CeilingError> {
         Self::start_with_clock(Clock::new(), settings, membership, data)
     }
 
-    /// Like [`Runtime::start`], with another clock.
+    /// Creates the engine and its runtime like [`Runtime::start`], but with the given `clock`, so that tests can
+    /// control the time of day.
     pub fn start_with_clock(
         clock: Clock,
         settings: NodeSettings,
@@ -145,12 +146,14 @@ impl Runtime {
         self.handle_locked(self.locked.lock(&self.clock), input)
     }
 
-    /// Like [`Runtime::handle`], for a thread that must not block, such as that of Raft.
+    /// Passes one input to the engine and returns its reply. Unlike [`Runtime::handle`], it lets another thread wait if
+    /// the node's lock is taken. This is for threads that must not block, such as that of Raft.
     pub async fn handle_without_blocking(self: &Arc<Self>, input: Input) -> Result<Reply, NodeError> {
         self.when_unlocked(|runtime, locked| runtime.handle_locked(locked, input)).await
     }
 
-    /// Runs `work` at once if the node's lock is free. Otherwise another thread waits for the lock and runs it.
+    /// Runs `work` under the node's lock and returns its result, without making this thread wait for the lock. If the
+    /// lock is free, `work` runs here at once. Otherwise a blocking thread waits for the lock and runs `work`.
     async fn when_unlocked<T: Send + 'static>(
         self: &Arc<Self>,
         work: impl FnOnce(&Self, NodeGuard<'_>) -> T + Send + 'static,
@@ -195,11 +198,13 @@ impl Runtime {
     }
 
     /// The current time of the hybrid clock, in milliseconds since 1970. Unlike the wall clock, it never goes back.
+    /// Takes the node's lock.
     pub fn time(&self) -> Millis {
         self.locked.lock(&self.clock).node.time(self.clock.now())
     }
 
-    /// Converts a tick of this process to steady time: monotonic time with a start that all nodes share.
+    /// Converts a tick of this process to steady time: monotonic time with a start that all nodes share. Takes the
+    /// node's lock.
     pub fn steady_time(&self, at: Tick) -> SteadyTime {
         self.locked.lock(&self.clock).node.steady_time(at)
     }
@@ -209,7 +214,7 @@ impl Runtime {
         self.locked.lock(&self.clock).node.member_details(self.clock.tick())
     }
 
-    /// For reads that do not need the node's lock.
+    /// The reader of the registry, which answers queries without the node's lock.
     pub fn reader(&self) -> &Reader {
         &self.reader
     }
@@ -219,7 +224,8 @@ impl Runtime {
         self.cluster.borrow().clone()
     }
 
-    /// A channel that gets each change of the members.
+    /// Subscribes to the members of the cluster and the phase of this node. A slow receiver sees only the newest state,
+    /// not each change.
     pub fn cluster_changes(&self) -> watch::Receiver<Arc<Cluster>> {
         self.cluster.subscribe()
     }
@@ -252,7 +258,8 @@ impl Runtime {
         locked.node.take_trace(entries)
     }
 
-    /// The current statistics of the node.
+    /// The engine's statistics after its last input or poll, and the longest time that the node's lock was held. Reads
+    /// a copy, so it does not wait for that lock.
     pub fn stats(&self) -> Stats {
         let longest_hold = self.locked.longest_hold();
         Stats { longest_hold, ..*self.stats.lock() }

@@ -49,7 +49,8 @@ pub struct Log {
 }
 
 impl Log {
-    /// Starts to log to standard error: plain text, or one JSON object per line.
+    /// Installs the global log of this process, which writes to standard error: plain text, or one JSON object per
+    /// line. Fails if `filter`, the setting `log`, is invalid, or if the process has a log already.
     pub fn install(filter: &str, json: bool) -> Result<Self, LogError> {
         let (parsed, handle) = reload::Layer::new(parse(filter, &BTreeMap::new())?);
         let lines =
@@ -59,7 +60,8 @@ impl Log {
         Ok(Self { filter: filter.to_owned(), levels: Mutex::default(), handle })
     }
 
-    /// Sets the level of a logger until the process ends. Unknown loggers and levels are ignored.
+    /// Sets the level of a logger until the process ends, overriding the setting `log`. `logger` is a name or a module
+    /// in `LOGGERS`. Unknown loggers and levels are ignored without an error.
     pub fn set(&self, logger: &str, level: &str) {
         let part = LOGGERS.iter().find(|(name, part)| *name == logger || *part == logger).map(|(_, part)| *part);
         let (Some(part), Ok(level)) = (part, level.parse::<LevelFilter>()) else { return };

@@ -40,7 +40,8 @@ pub enum NodeIdFileError {
     Random(#[from] getrandom::Error),
 }
 
-/// Reads the id of the node. Creates it if there is none.
+/// Reads the id of the node from its file in `dir`. If there is no file, creates a random id and writes it to disk. A
+/// damaged file is an error, and is not replaced.
 pub(super) fn load_or_create_id(dir: &Path) -> Result<NodeId, NodeIdFileError> {
     let path = dir.join(NAME);
     let failed = |cause| NodeIdFileError::Io { path: path.clone(), cause };
@@ -52,7 +53,7 @@ pub(super) fn load_or_create_id(dir: &Path) -> Result<NodeId, NodeIdFileError> {
     Ok(id)
 }
 
-/// 128 random bits.
+/// Gets 128 random bits from the operating system, for ids and for seeds.
 pub fn random_bits() -> Result<u128, getrandom::Error> {
     let mut bits = [0; size_of::<u128>()];
     getrandom::fill(&mut bits)?;

@@ -61,7 +61,8 @@ pub(super) struct NodeGuard<'a> {
 }
 
 impl NodeGuard<'_> {
-    /// Gives the lock to a thread that waits for it.
+    /// Releases the lock, and hands it directly to a waiting thread if there is one. After a plain drop, this thread
+    /// could take the lock again before the waiting thread wakes up.
     pub(super) fn unlock_fair(self) {
         drop(self.monitor);
         MutexGuard::unlock_fair(self.guard);

@@ -3,7 +3,8 @@
 
 use tokio::task::JoinError;
 
-/// Panics if the task has panicked. A task that was aborted is no failure.
+/// Takes the result of a joined task, and resumes the task's panic in the caller if there was one, so that a node does
+/// not go on without a background task. Does nothing if the task has finished or was aborted.
 pub fn propagate_panic(ended: Result<(), JoinError>) {
     if let Err(Ok(panic)) = ended.map_err(JoinError::try_into_panic) {
         std::panic::resume_unwind(panic);

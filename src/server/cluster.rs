@@ -77,7 +77,9 @@ pub(super) fn restore(runtime: &Runtime, data: &DataDir) {
     }
 }
 
-/// How this node finds its Raft group. If the last run has found the data rolled back, this sets that data aside.
+/// Determines how this node finds its Raft group: the addresses to contact, and whether the node may help to create a
+/// new group or must join an existing one. If the last run has found the data rolled back, this sets that data aside,
+/// and the node joins its former members as a new member.
 pub(super) fn raft_bootstrap(cluster: &ClusterSettings, data: &DataDir, place: &OwnEntry) -> io::Result<Bootstrap> {
     let joins = cluster.join.iter().map(HostPort::to_compact_string);
     let is_initial_member = cluster.join.is_empty();
@@ -91,7 +93,8 @@ pub(super) fn raft_bootstrap(cluster: &ClusterSettings, data: &DataDir, place: &
     Ok(Bootstrap { dir: data.raft(), seeds, is_initial_member })
 }
 
-/// Serves the cluster port until `stop`.
+/// Serves the cluster port until `stop` is cancelled: the streams of the other nodes, and the gRPC services in
+/// `others`, such as Raft. A failure is only logged.
 pub(super) async fn serve(peers: Arc<Peers>, listener: TcpListener, others: Routes, stop: CancellationToken) {
     if let Err(error) = peer::serve(peers, listener, others, Box::pin(stop.cancelled_owned())).await {
         tracing::error!(%error, "the cluster port is closed");
@@ -112,7 +115,8 @@ pub(super) struct OutputDelivery {
 }
 
 impl OutputDelivery {
-    /// Connects the destinations of the engine's outputs. `loaded` is cancelled at once if the node serves already.
+    /// Connects the destinations of the engine's outputs, and creates the prober for health checks of the addresses
+    /// that `targets` allows. `loaded` is cancelled at once if the node serves already.
     pub(super) fn new(
         runtime: Arc<Runtime>,
         connections: Arc<Connections>,

@@ -87,6 +87,7 @@ struct ClusterLog {
 }
 
 impl ClusterLog {
+    /// Takes the current members and count of delayed expiries as the state with which later ones are compared.
     fn new(cluster: Arc<Cluster>, held_back: u64) -> Self {
         let is_up = |peer: &&Peer| peer.state == MemberState::Up;
         let known = cluster.peers.iter().filter(is_up).map(|peer| peer.listed_address.clone()).collect();

@@ -63,7 +63,8 @@ impl<S: AsyncWrite + Unpin> CoalescingStream<S> {
         read(&self.0.lock().stream)
     }
 
-    /// Writes and flushes all that waits.
+    /// Writes the buffered bytes to the underlying stream, frees the buffer, and flushes that stream. The owner must
+    /// call this after each poll of the connection, because `poll_flush` does nothing.
     pub(super) fn poll_send(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let mut this = self.0.lock();
         ready!(this.poll_drain(context))?;
@@ -79,6 +80,8 @@ impl<S> Clone for CoalescingStream<S> {
 }
 
 impl<S: AsyncRead + Unpin> AsyncRead for CoalescingStream<S> {
+    /// Reads no more than `limit_reads` allows. At the limit, returns `Pending` and wakes the task at once, so that the
+    /// connection asks for another turn.
     fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let BufferedStream { stream, read_limit, .. } = &mut *self.0.lock();
         match read_limit {
@@ -102,6 +105,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for CoalescingStream<S> {
         self.poll_write_vectored(context, &[IoSlice::new(bytes)])
     }
 
+    /// Copies as many bytes as fit into the buffer. Writes to the underlying stream only if the buffer is full already.
     fn poll_write_vectored(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -127,6 +131,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for CoalescingStream<S> {
         true
     }
 
+    /// Does nothing, so that the many flushes of HTTP/2 do not each cost a system call. `poll_send` really flushes.
     fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
         Poll::Ready(Ok(()))
     }

@@ -106,13 +106,14 @@ async fn execute(args: ServerArgs) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Replaces this process by a new run of the same command. It keeps its process id, so no supervisor is needed. Returns
-/// only an error.
+/// Replaces this process by a new run of the same command. The process keeps its id, so no supervisor is needed.
+/// Returns only if that fails, with the error.
 fn restart() -> io::Error {
     env::current_exe().map_or_else(|error| error, |program| Command::new(program).args(env::args_os().skip(1)).exec())
 }
 
-/// Standard input, which must be a pipe.
+/// Opens standard input for asynchronous reading, so that `--exit-with-parent` can notice when it is closed. Fails
+/// unless it is a pipe.
 fn standard_input() -> anyhow::Result<pipe::Receiver> {
     let input = std::io::stdin().as_fd().try_clone_to_owned()?;
     pipe::Receiver::from_owned_fd(input).context("--exit-with-parent needs a pipe as standard input")

@@ -51,10 +51,11 @@ impl<'a, F> ConnectionJob<'a, F> {
     }
 }
 
-/// Who is charged for the work of a connection.
+/// The party that is charged for the work of a connection: the party of its last trusted response, or else an anonymous
+/// party for its address.
 ///
-/// New connections have their own share. So they neither wait behind the busy ones of their address, nor hold up the
-/// quiet ones.
+/// So new connections have their own share. They neither wait behind the busy connections of their address, nor hold up
+/// the quiet ones.
 fn party_of(connection: &Connection) -> Party {
     connection.load().party.clone().unwrap_or(Party::Anonymous(connection.peer().ip().into()))
 }
@@ -84,7 +85,8 @@ pub(super) async fn charge_after_turn<F: Future>(
     .await
 }
 
-/// Whether the client has closed its side, even if its input is still unread.
+/// Whether the client has closed its side, even if its input is still unread. Does not wait. A saturated node uses this
+/// to skip the work for clients that have given up.
 pub(super) fn has_client_closed(socket: &TcpStream) -> bool {
     matches!(socket.ready(Interest::READABLE).now_or_never(), Some(Ok(ready)) if ready.is_read_closed())
 }
@@ -118,6 +120,8 @@ impl<F: Future> Job for ConnectionJob<'_, F> {
         if served.is_ready() || has_failed { Poll::Ready(()) } else { Poll::Pending }
     }
 
+    /// Records that the connection waits for a turn. Its unread bytes and its recent CPU time decide its class and its
+    /// place in the queue.
     fn enqueue(&mut self) -> TurnRequest {
         self.state = JobState::BetweenTurns;
         let unread = self.unread_bytes();
@@ -140,6 +144,7 @@ impl<F: Future> Job for ConnectionJob<'_, F> {
         };
     }
 
+    /// Lifts the read limit of the turn, and charges the turn's CPU time to the connection.
     fn end_turn(&mut self, cost: Duration) {
         self.state = JobState::BetweenTurns;
         self.stream.limit_reads(None);

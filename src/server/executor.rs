@@ -12,6 +12,8 @@ use tokio::task::coop;
 pub(super) struct EagerExecutor;
 
 impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for EagerExecutor {
+    /// Polls a request once in the task of its connection. Spawns a task for the request only if it must wait, or if
+    /// the connection has used up its Tokio budget.
     fn execute(&self, request: F) {
         // A spawned task is polled again, so the first poll needs no waker.
         let mut request = Box::pin(request);

@@ -27,7 +27,8 @@ pub(super) fn bind(host: IpAddr, port: u16) -> Result<TcpListener, StartError> {
     connection::listen(address, BACKLOG).map_err(|cause| StartError::Listen { address, cause })
 }
 
-/// Accepts connections forever and serves each in its own task.
+/// Accepts connections for ever, under admission control, and serves each in its own task. A failed accept is logged
+/// and retried after a pause.
 pub(super) async fn accept(listener: TcpListener, app: Arc<App>, tls: Option<Arc<ClientTls>>) {
     let accepting = async {
         loop {

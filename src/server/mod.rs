@@ -195,7 +195,9 @@ impl Server {
         Box::pin(Self::start_with_log(settings, None))
     }
 
-    /// Like [`Server::start`]. Operators can change the log level of `log` over HTTP.
+    /// Starts a node: binds its ports, opens the data directory, connects all parts and spawns their tasks. Returns
+    /// when the stored Raft state is loaded and the ports accept connections. If `log` is given, operators can change
+    /// its levels over HTTP.
     pub(crate) async fn start_with_log(settings: &ServerSettings, log: Option<Arc<Log>>) -> Result<Self, StartError> {
         // Ports first, because a second start on the same machine should fail with "cannot listen".
         let (listeners, cluster_port) = listen_all(settings.host, settings.port)?;
@@ -292,8 +294,8 @@ impl Server {
         &self.connections
     }
 
-    /// Completes when the node is ready for clients. Before that, a node of a cluster loads the instances that other
-    /// nodes know, and a new cluster creates its first admin.
+    /// Completes when the node is ready for clients: it has loaded the instances that other nodes know, it has no
+    /// reason to refuse its persistent data, and a new cluster has created its first admin.
     pub fn ready(&self) -> impl Future<Output = ()> + use<> {
         let loaded = self.signals.loaded.clone();
         let auth = self.auth.clone();
@@ -305,7 +307,8 @@ impl Server {
         }
     }
 
-    /// Completes when the node cannot go on. It must be stopped then.
+    /// Waits until the node cannot go on, for example because it was removed or a task has panicked, and returns the
+    /// reason. This does not stop the node; the caller must then call `stop`.
     pub async fn stop_cause(&mut self) -> StopCause {
         loop {
             tokio::select! {
@@ -362,8 +365,8 @@ fn open_recorder(
     settings.recorder.map(open).transpose().map_err(|cause| StartError::Recorder { path: data.events(), cause })
 }
 
-/// Runs the flight recorder for ever, and records the start once the node has `loaded`. Returns at once if the recorder
-/// is off.
+/// Runs the flight recorder for ever. Once the node has `loaded`, records the start, and restores the known losses of
+/// instances from the recorded events. Returns at once if the recorder is off.
 async fn record(recorder: Option<Arc<FlightRecorder>>, loaded: CancellationToken) {
     let Some(recorder) = recorder else { return };
     let begin = async {
@@ -411,7 +414,8 @@ fn until(end: CancellationToken, work: impl Future<Output = ()> + Send + 'static
     end.run_until_cancelled_owned(work.boxed()).map(drop).boxed()
 }
 
-/// Creates the first admin, applies changes of permissions to connected clients, and notes who is refused.
+/// Returns the background work of authentication as one future: it creates the first admin, applies changes of
+/// permissions to connected clients, and writes the numbers of refused requests to the audit trail.
 fn auth_tasks(
     settings: &ServerSettings,
     authorizer: Arc<Authorizer>,
@@ -424,8 +428,8 @@ fn auth_tasks(
     }
 }
 
-/// Sends the clients to other nodes whenever this node stops serving persistent data. They would keep old values
-/// otherwise.
+/// Asks all gRPC clients to reconnect to other nodes whenever this node stops serving persistent data. The clients
+/// would keep old values otherwise. Never completes.
 async fn redirect_clients(group: Arc<Group>, connections: Arc<Connections>) {
     loop {
         group.stopped_serving().await;
@@ -433,7 +437,8 @@ async fn redirect_clients(group: Arc<Group>, connections: Arc<Connections>) {
     }
 }
 
-/// Tells systemd regularly that the engine is live, if the unit has `WatchdogSec`.
+/// Tells systemd regularly that the engine is live. Stays silent while the dispatcher hangs, so that the watchdog of
+/// systemd fires. Returns at once unless the unit has `WatchdogSec`.
 async fn notify_watchdog(runtime: Arc<Runtime>) {
     let Some(timeout) = sd_notify::watchdog_enabled() else { return };
     loop {

@@ -116,7 +116,8 @@ impl App {
         Self { connections, bridges, grpc, http, cors, timeouts, trusted_proxies, sockets, builder }
     }
 
-    /// Serves one connection until the client or the node closes it.
+    /// Serves the requests of one connection under admission control, until the client or the node closes it. Also
+    /// closes a plain HTTP connection that is idle for too long, and a gRPC connection that misses its set-up deadline.
     pub(super) async fn serve(self: Arc<Self>, stream: ClientStream, peer: SocketAddr, local: SocketAddr) {
         let transport = self.connections.accept(peer, local);
         let connection = transport.connection();
@@ -177,7 +178,8 @@ impl App {
         self.connections.runtime().admission()
     }
 
-    /// Called at the set-up deadline: closes the connection unless it has done the Nacos set-up or uses xDS.
+    /// Called at the set-up deadline: closes the connection unless it has done the Nacos set-up, or is used for xDS or
+    /// a native gRPC watch.
     fn expect_set_up(&self, connection: &Arc<Connection>) {
         if !connection.is_registered() && !connection.is_discovery() {
             self.connections.close(connection, CloseReason::NeverSetUp);

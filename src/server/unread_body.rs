@@ -34,7 +34,8 @@ pub(super) struct ReadToEnd {
 }
 
 impl ReadToEnd {
-    /// Wraps the body of a request, so that it is read to its end even if the handler drops it.
+    /// Wraps the body of a request, so that it is read to its end even if the handler drops it. Otherwise a client that
+    /// is still sending would see a broken connection instead of the response.
     pub(super) fn wrap(request: Request<Incoming>) -> Request<Self> {
         let sent = !request.headers().contains_key(EXPECT);
         request.map(|body| Self { body: Some(body), sent })
@@ -65,6 +66,8 @@ impl HttpBody for ReadToEnd {
 }
 
 impl Drop for ReadToEnd {
+    /// Spawns a task that reads and discards the rest of the body, for at most `DISCARD_TIMEOUT`. Does nothing if the
+    /// client still waits for `100 Continue`.
     fn drop(&mut self) {
         let rest = self.body.take().filter(|body| self.sent && !body.is_end_stream());
         // Without a Tokio runtime the connection is closed too.

@@ -67,7 +67,8 @@ impl RequestError {
         Self::state(502, "errCode: 101, errMsg: Nacos deserialize failed.  ")
     }
 
-    /// The JSON body.
+    /// The refusal as the JSON of a response: its two codes, its message, and `success: false`. Refusals of service
+    /// lists and configs need the extra fields of `list_body` and `config_body`.
     pub fn body(&self) -> Body {
         super::response::json(&self.error_body())
     }

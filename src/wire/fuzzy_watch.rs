@@ -62,8 +62,8 @@ pub(super) fn decode(resources: ResourceKind, body: &[u8]) -> Result<FuzzyWatchR
     Ok(FuzzyWatchRequest { pattern: Arc::new(NamePattern::new(resources, &text)), watch })
 }
 
-/// Reads `namespace@@group@@name` of a service, or `dataId+group+namespace` of a config. None if that is no legal name,
-/// so there is no such thing.
+/// Parses a name that a fuzzy watcher already knows: `namespace@@group@@name` of a service, or `dataId+group+namespace`
+/// of a config. `None` if the name is malformed or illegal.
 fn read_name(resources: ResourceKind, text: &str) -> Option<WatchedName> {
     if resources == ResourceKind::Configs {
         let (id, rest) = text.split_once('+')?;
@@ -94,6 +94,7 @@ enum NameChangeJson {
 }
 
 impl NameChangeJson {
+    /// The entry of a fuzzy watch push that says that a service or config was added (`exists`) or deleted.
     fn new(name: &WatchedName, exists: bool) -> Self {
         match name {
             WatchedName::Service(service) => {

@@ -172,7 +172,8 @@ pub(super) fn text_map<'de, D: Deserializer<'de>>(from: D) -> Result<Metadata, D
     from.deserialize_any(MetadataVisitor)
 }
 
-/// A map of texts that is checked and dropped.
+/// Reads an object of texts and discards it. The `headers` of requests are not used, but malformed ones must still fail
+/// the request.
 pub(super) fn ignored_map<'de, D: Deserializer<'de>>(from: D) -> Result<(), D::Error> {
     text_map(from).map(drop)
 }
@@ -192,8 +193,8 @@ impl<T> Default for Object<T> {
     }
 }
 
-/// Reads a list of objects, or null. Accepts at most [`limits::BATCH`], because an empty object of two bytes becomes an
-/// instance of a hundred.
+/// Reads a list of objects, or `None` for null. Fails for more than [`limits::BATCH`] entries, to bound the memory: an
+/// empty object of two bytes becomes an instance of about a hundred bytes.
 pub(super) fn batch<'de, D, T>(from: D) -> Result<Option<Vec<Object<T>>>, D::Error>
 where
     D: Deserializer<'de>,

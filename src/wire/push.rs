@@ -23,8 +23,8 @@ pub fn client_detection(request_id: u64) -> Body {
     Bytes::from(format!(r#"{{"headers":{{}},"requestId":"{request_id}","module":"internal"}}"#))
 }
 
-/// Tells a client to connect elsewhere: `ConnectResetRequest`, to `target` (host and main port) or to wherever it
-/// likes. `connection` is the receiving connection's own id and goes along with a target only, as in Nacos.
+/// Builds the `ConnectResetRequest` that asks a client to reconnect: to `target` (host and main port), or for `None` to
+/// a node of its choice. `connection` is the id of the client's connection. As in Nacos, it is sent only with a target.
 pub fn connect_reset(request_id: u64, target: Option<(&str, &str)>, connection: &str) -> Body {
     #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]

@@ -24,7 +24,7 @@ pub fn encode(value: &impl Serialize) -> Bytes {
     Bytes::copy_from_slice(&bytes)
 }
 
-/// Appends what [`encode`] returns.
+/// Appends the MessagePack encoding of a value to `to`. The bytes are the same as those of [`encode`].
 pub fn append(value: &impl Serialize, to: &mut Vec<u8>) {
     rmp_serde::encode::write_named(to, value).expect("these types have no values that cannot be encoded");
 }
@@ -40,7 +40,8 @@ pub fn encode_command(id: &ProposalId, proposal: &Proposal) -> Bytes {
     encode(&(id, proposal))
 }
 
-/// Decodes what [`encode_command`] encoded.
+/// Decodes the id and the proposal from the payload of a Raft log entry, which [`encode_command`] wrote. Fails for
+/// invalid data.
 pub fn decode_command(bytes: &[u8]) -> Result<(ProposalId, Proposal), DecodeError> {
     decode(bytes)
 }

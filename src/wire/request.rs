@@ -288,8 +288,8 @@ fn check_clusters(list: &str) -> Result<(), RequestError> {
     list.split(',').try_for_each(|cluster| check_param(ParamName::Cluster, cluster)).map_err(RequestError::param)
 }
 
-/// Whether the body of an `InstanceRequest` may be a deregistration. This only searches for the name of the operation,
-/// which is much cheaper than decoding.
+/// Whether the body of an `InstanceRequest` may be a deregistration, which load shedding must not refuse. This only
+/// searches for the name of the operation, which is much cheaper than decoding.
 pub fn may_deregister(body: &[u8]) -> bool {
     str::from_utf8(body).is_ok_and(|body| body.contains("deregisterInstance"))
 }

@@ -10,7 +10,8 @@ use crate::{ServiceInfo, service_info::ENVELOPE};
 /// The JSON of a message, ready to be sent and shared.
 pub type Body = Bytes;
 
-/// Encodes one of our own types, which always succeeds.
+/// Serializes a message of this crate as a JSON body. Panics if serde refuses the value, which cannot happen with these
+/// types.
 pub(super) fn json<T: Serialize>(value: &T) -> Body {
     serde_json::to_vec(value).expect("own types have text keys and finite numbers").into()
 }
@@ -30,7 +31,7 @@ pub fn deregistered() -> Body {
     Bytes::from_static(br#"{"resultCode":200,"errorCode":0,"success":true,"type":"deregisterInstance"}"#)
 }
 
-/// The answer to a batch.
+/// The success response to the registration of a batch of instances.
 pub fn batch_registered() -> Body {
     Bytes::from_static(br#"{"resultCode":200,"errorCode":0,"success":true,"type":"batchRegisterInstance"}"#)
 }
@@ -73,8 +74,8 @@ pub fn service_list(count: usize, names: &[impl AsRef<str>], limit: usize) -> Re
     if body.len() + ENVELOPE > limit { Err(body.len()) } else { Ok(body) }
 }
 
-/// The success response with the instance list of a service. `message` is `None` for a query, and `success` for a
-/// subscription. It is written without JSON escaping.
+/// The success response with the instance list of a service. `message` is `None` for a query, and the text `success`
+/// for a subscription. The message must need no JSON escaping, because it is copied as it is.
 pub fn service_view(info: &ServiceInfo<'_>, message: Option<&str>) -> Body {
     let mut out = Vec::with_capacity(96 + info.size_hint());
     out.extend_from_slice(br#"{"resultCode":200,"errorCode":0,"success":true,"#);

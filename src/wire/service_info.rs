@@ -72,7 +72,7 @@ struct UdpSuffix<'a> {
     valid: bool,
 }
 
-/// Writes an object and leaves it open for more members.
+/// Appends `head` as a JSON object without its closing brace, so that the caller can append more members.
 fn write_open(out: &mut Vec<u8>, head: &impl Serialize) {
     serde_json::to_writer(&mut *out, head).expect("own types have text keys and finite numbers");
     let closing = out.pop();
@@ -85,7 +85,8 @@ pub(super) const ENVELOPE: usize = 256;
 /// The most bytes of a list without its hosts and texts.
 const HEAD_BYTES: usize = 194;
 
-/// How many bytes of hosts fit into a gRPC message of `limit` bytes for a reader that asked for these clusters.
+/// How many bytes of encoded hosts fit into a gRPC message of `limit` bytes. The rest is reserved for the envelope, and
+/// for the service name and the `clusters` that the list repeats.
 pub fn room_for_hosts(service: &ServiceKey, clusters: &str, limit: usize) -> usize {
     let escaped = |byte| match byte {
         ..b' ' => "\\u0000".len(),
@@ -102,7 +103,7 @@ impl ServiceInfo<'_> {
         256 + self.service.name.len() + self.service.group.len() + self.clusters.len() + self.list.hosts.len()
     }
 
-    /// Writes `"serviceInfo":{...}`.
+    /// Appends the list as the JSON member `"serviceInfo":{...}` of a gRPC response.
     pub(super) fn write_member(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(br#""serviceInfo":"#);
         self.write(&self.service.name, out);
@@ -115,7 +116,8 @@ impl ServiceInfo<'_> {
         out.push(b'}');
     }
 
-    /// Writes the object up to its hosts, which are its last member.
+    /// Appends the JSON object of the list up to and including `"hosts":`. The caller must append the array of hosts
+    /// and the closing brace. `name` is written as the name of the service.
     pub(super) fn write_head(&self, name: impl Serialize, out: &mut Vec<u8>) {
         let head = ServiceInfoHead {
             name,

@@ -59,7 +59,7 @@ pub(super) struct EncodedAnswer {
 }
 
 impl EncodedAnswer {
-    /// An error, without records.
+    /// An answer that has only the response code `rcode`, and no records. The other constructors start from it.
     pub(super) fn error(rcode: Rcode) -> Self {
         Self { rcode, records: Vec::new(), ends: Vec::new(), authority: 0, additional: 0, is_cut: false }
     }
@@ -71,7 +71,7 @@ impl EncodedAnswer {
         answer
     }
 
-    /// The SOA record of the zone.
+    /// The answer to a query for the SOA record of the zone itself.
     pub(super) fn soa(query: &DnsQuery<'_>, zone: &Zone) -> Self {
         let mut answer = Self::error(Rcode::NOERROR);
         answer.push_soa(query, zone);
@@ -79,8 +79,8 @@ impl EncodedAnswer {
         answer
     }
 
-    /// The records of the wanted type for these instances, which are sorted by address. Without any, the answer is
-    /// negative.
+    /// Encodes the answer about these instances, which must be sorted by address: their A, AAAA or SRV records, as the
+    /// query asks. If that gives no records, the answer is negative with the code NOERROR, because the name exists.
     pub(super) fn of(query: &DnsQuery<'_>, zone: &Zone, endpoints: &[DnsEndpoint]) -> Self {
         let is_wanted = |ip: &IpAddr| match query.rtype {
             Rtype::A => ip.is_ipv4(),

@@ -51,7 +51,8 @@ impl DnsEndpoint {
     }
 }
 
-/// Whether DNS can show this name. Labels have at most 63 bytes, and a name 255 with its lengths.
+/// Whether the host name of an instance can be the target of an SRV record: it has at most 253 bytes, and each label
+/// has 1 to 63 letters, digits, `-` or `_`.
 fn is_host_name(name: &str) -> bool {
     let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_';
     let is_label = |label: &str| (1..=63).contains(&label.len()) && label.bytes().all(is_legal);

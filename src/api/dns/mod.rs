@@ -144,7 +144,8 @@ async fn serve(tcp: TcpListener, udp: Vec<UdpSocket>, responder: Arc<Responder>,
     while sockets.join_next().await.is_some() {}
 }
 
-/// Opens the sockets on one port. A free port for TCP may be in use for UDP, so with port 0 it tries several.
+/// Opens the TCP listener and the UDP sockets on the same port. With port 0 it tries up to 20 free ports, because a
+/// port that is free for TCP may be in use for UDP.
 fn listen(address: SocketAddr) -> io::Result<(TcpListener, Vec<UdpSocket>)> {
     const ATTEMPTS: usize = 20;
     let open = || {

@@ -101,7 +101,8 @@ impl<'a> DnsQuery<'a> {
         Some(query)
     }
 
-    /// The name as it was sent.
+    /// The queried name as it was sent: in the encoding of DNS, and in its original case. Empty if the query is
+    /// unreadable.
     pub(super) fn name(&self) -> &'a [u8] {
         &self.bytes[..self.bytes.len().saturating_sub(4)]
     }
@@ -111,7 +112,8 @@ impl<'a> DnsQuery<'a> {
         HEADER + self.bytes.len()
     }
 
-    /// The header of the answer.
+    /// Starts the header of the response. It repeats the query's id, opcode and RD flag, and the caller adds the
+    /// response code.
     pub(super) fn reply(&self) -> Header {
         let mut header = Header::new();
         header.set_id(self.header.id());
@@ -146,7 +148,8 @@ impl LowercaseName {
         &self.bytes[..self.length]
     }
 
-    /// The labels in front of a zone. `None` if the name is not in the zone.
+    /// Splits the part of this name in front of `zone` into its labels, such as `orders` and `service` for
+    /// `orders.service.nacos`. `zone` is an encoded name in lower case. `None` if this name is not in the zone.
     pub(super) fn labels_in(&self, zone: &[u8]) -> Option<Vec<&[u8]>> {
         let mut rest = self.as_bytes();
         let mut labels = Vec::new();

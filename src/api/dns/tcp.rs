@@ -26,11 +26,13 @@ const BACKLOG: i32 = 1_024;
 /// Pause after a failed accept. The usual reason is that there are no free file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
+/// Opens the listener for DNS over TCP.
 pub(super) fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     connection::listen(address, BACKLOG)
 }
 
-/// Accepts connections and answers their queries. Never completes.
+/// Accepts TCP connections, and answers the queries of each in a task of its own. Never completes. Dropping the future
+/// ends all these connections.
 pub(super) async fn accept(listener: TcpListener, responder: Arc<Responder>) {
     let mut connections = JoinSet::new();
     let limit = Arc::new(FairLimit::new(CONNECTIONS));

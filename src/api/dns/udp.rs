@@ -132,7 +132,8 @@ impl UdpSocket {
         }
     }
 
-    /// Refuses datagrams from now on. Those that have arrived can still be read.
+    /// Makes the socket refuse new datagrams, so that a stopping server can empty its receive buffer. The socket stays
+    /// open: datagrams that have arrived can still be read and answered.
     async fn close(&self) -> io::Result<()> {
         let mut own = self.socket.local_addr()?;
         if own.ip().is_unspecified() {

@@ -37,7 +37,8 @@ impl ClientAddress {
         Self(client)
     }
 
-    /// The address in the extensions of a request. Unspecified for a request that came over no socket.
+    /// The client's IP address, which the server has stored in the extensions of a request. 0.0.0.0 if there is none,
+    /// because the request did not come over a socket.
     pub fn of(extensions: &Extensions) -> IpAddr {
         extensions.get::<Self>().map_or(Ipv4Addr::UNSPECIFIED.into(), |address| address.0)
     }
@@ -61,7 +62,8 @@ fn first_of<'a>(headers: &'a HeaderMap, names: [&str; 2]) -> &'a str {
 /// The cookie with the token of somebody who logged in to the console.
 pub const SESSION_COOKIE: &str = "roster-session";
 
-/// The token in the cookie of the console. Only requests for pages and requests of these pages may use it.
+/// The token in the console's session cookie, if the request has one. To prevent CSRF, callers may use it only for
+/// requests for console pages, and for requests that these pages send.
 pub fn session_token(headers: &HeaderMap) -> Option<&str> {
     let all = headers.get_all(COOKIE).iter().filter_map(|value| value.to_str().ok()).flat_map(|all| all.split(';'));
     let mut pairs = all.filter_map(|pair| pair.trim().split_once('='));

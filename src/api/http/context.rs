@@ -51,7 +51,8 @@ pub(crate) struct Context {
 }
 
 impl Context {
-    /// A request without a body. Nothing is authorized yet.
+    /// Creates the context from parts that are known already. Unlike `open`, it authenticates nobody, reads no body and
+    /// checks no permission.
     pub(crate) fn new(
         api: Arc<Api>,
         operation: OperationId,
@@ -193,7 +194,8 @@ impl Context {
         Ok(self.api.group.propose(proposal).await?)
     }
 
-    /// The response to a sender who may not do what it asks for. Nacos has the same one in all versions of its API.
+    /// The response to a failed authentication or authorization, usually with status 403. It has the JSON form of
+    /// Spring Boot, which Nacos uses for this in all versions of its API.
     pub(crate) fn refusal(&self, why: &AuthError) -> Response {
         http::error_object(status_of(why), &self.head.uri, &why.to_string())
     }

@@ -31,7 +31,8 @@ impl WebOrigin {
         &self.0
     }
 
-    /// The host, with the port unless it is the usual one.
+    /// The origin without its scheme, as in a `Host` header: the host, and the port unless it is the scheme's default.
+    /// Empty for `*`.
     pub(crate) fn host(&self) -> &str {
         self.0.split_once("://").map_or("", |(_, host)| host)
     }
@@ -74,7 +75,8 @@ impl fmt::Display for WebOrigin {
     }
 }
 
-/// Allows pages of these origins to call the node. `None` if there are no origins.
+/// Builds the layer that adds CORS headers, so that browsers let pages of these origins call the node. `None` if there
+/// are no origins, because then no layer is needed.
 pub fn cors(origins: &[WebOrigin]) -> Option<CorsLayer> {
     if origins.is_empty() {
         return None;

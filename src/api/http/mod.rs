@@ -112,7 +112,8 @@ impl Api {
         })
     }
 
-    /// The watches of services, over all protocols.
+    /// The open watches of services. The server passes them to the gRPC services, so that watches over HTTP and over
+    /// gRPC share them.
     pub fn watches(&self) -> &Watches {
         &self.watches
     }
@@ -134,7 +135,8 @@ impl Api {
         all
     }
 
-    /// Sets the log level. Does nothing if this process does not control its log, as in tests.
+    /// Sets the level of one logger on this node, until the process ends. Does nothing for an unknown logger or level,
+    /// or if this process does not control its log, as in tests.
     pub(super) fn set_log_level(&self, logger: &str, level: &str) {
         if let Some(log) = &self.process.log {
             log.set(logger, level);
@@ -178,7 +180,7 @@ impl Api {
     }
 }
 
-/// The response, or status 408 if it takes longer than `limit`.
+/// Awaits the response `answer` for at most `limit`. After that it drops `answer`, and responds with status 408.
 pub fn in_time(limit: Duration, answer: impl Future<Output = Response>) -> impl Future<Output = Response> {
     // An `async fn` would have room for `answer` twice.
     futures_util::FutureExt::map(tokio::time::timeout(limit, answer), |answer| answer.unwrap_or_else(|_| timed_out()))
@@ -256,7 +258,7 @@ impl From<OpsError> for ApiError {
     }
 }
 
-/// The response when a memory limit is reached. The client can try another node or try again.
+/// The response with status 503 when a memory limit is reached. The client can try another node or try again.
 pub fn overloaded(full: BudgetError) -> Response {
     ApiError(StatusCode::SERVICE_UNAVAILABLE, full.to_string()).into_response()
 }
@@ -267,6 +269,7 @@ impl ApiError {
     }
 }
 
+/// An error of Roster's own API with status 400, and with `fault` as its message.
 pub(super) fn bad_request(fault: impl std::fmt::Display) -> ApiError {
     ApiError(StatusCode::BAD_REQUEST, fault.to_string())
 }

@@ -207,7 +207,8 @@ fn responses(route: &Route, version: ApiVersion, faults: &[u16]) -> Value {
     Value::Object(responses)
 }
 
-/// The schema of an error. The v1 API returns errors as plain text, and so does the parameter check of all versions.
+/// The OpenAPI response object for an error status of a Nacos route. The v1 API returns errors as plain text. The
+/// others return JSON, or plain text if the parameter check fails.
 fn refusal(version: ApiVersion) -> Value {
     let words = json!({"schema": {"type": "string"}});
     let fault = json!({"schema": {"$ref": "#/components/schemas/Fault"}});

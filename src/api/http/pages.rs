@@ -49,6 +49,7 @@ fn own_metrics(api: &Api, stats: &Stats, group: &raft::Status) -> String {
     api.metrics.render(stats, &api.cluster(), api.connections.len())
 }
 
+/// A response with metrics that are rendered already, and with the media type of Prometheus' text format.
 fn prometheus_text(text: String) -> Response {
     ([(CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text).into_response()
 }

@@ -98,7 +98,8 @@ impl IntoResponse for ParamsError {
 }
 
 impl Params {
-    /// The value of the parameter `name`.
+    /// The first value of the parameter `name`, from the path, the query or a form. Members of a JSON body are not
+    /// searched.
     pub(crate) fn get(&self, name: &str) -> Option<&str> {
         self.pairs.iter().find(|(key, _)| key == name).map(|(_, value)| value.as_str())
     }
@@ -139,7 +140,8 @@ impl Params {
         }
     }
 
-    /// The value of a numeric parameter of Roster's own API. `None` if it is missing or empty.
+    /// Parses a numeric parameter of Roster's own API. `None` if it is missing or empty, and an error with status 400
+    /// if it is no valid `T`.
     pub(crate) fn number<T: std::str::FromStr>(&self, name: &str) -> Result<Option<T>, ApiError> {
         match self.text(name) {
             "" => Ok(None),
@@ -147,7 +149,8 @@ impl Params {
         }
     }
 
-    /// Adds a parameter. A value that the request has for this name has priority.
+    /// Appends a parameter, without the limit on their number. If the name exists already, `get` still returns the
+    /// earlier value.
     pub(crate) fn add(&mut self, name: CompactString, value: CompactString) {
         self.pairs.push((name, value));
     }
@@ -169,7 +172,8 @@ impl Params {
         all.into()
     }
 
-    /// The parameters in the path and in the query.
+    /// Reads the parameters in the path and in the query of a request. Fails if there are too many. `read_body` adds
+    /// those of the body later.
     pub(crate) async fn of_head(head: &mut Parts) -> Result<Self, ParamsError> {
         let mut params = Self { pairs: Vec::with_capacity(EXPECTED), ..Self::default() };
         // A path that cannot be decoded has no parameters.

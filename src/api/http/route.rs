@@ -97,7 +97,7 @@ impl Method {
         matches!(self, Method::Get | Method::Any)
     }
 
-    /// The filter for the router.
+    /// Converts the method to the filter by which axum routes requests. `Any` stands for the five other methods.
     pub(crate) fn filter(self) -> MethodFilter {
         match self {
             Method::Get => MethodFilter::GET,

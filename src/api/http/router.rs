@@ -41,7 +41,7 @@ impl BoxHandler {
         Self(Arc::new(handler))
     }
 
-    /// Adds the handler to a router.
+    /// Makes `router` answer requests with this `method` and `path` with this handler.
     pub fn mount(&self, router: Router, method: Method, path: &str) -> Router {
         router.route(path, on(method.filter(), self.clone()))
     }

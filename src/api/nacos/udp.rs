@@ -84,7 +84,8 @@ impl UdpPusher {
         }
     }
 
-    /// Sends the queued pushes. Never completes.
+    /// The task that sends the queued pushes as datagrams, one at a time, and counts the results in the metrics. Never
+    /// completes.
     pub async fn send(self: Arc<Self>) {
         let mut warned = BTreeSet::new();
         loop {
@@ -137,7 +138,7 @@ impl UdpPusher {
         }
     }
 
-    /// Reads acks. Never completes.
+    /// The task that receives the clients' acks of UDP pushes, and passes them to the engine. Never completes.
     pub async fn read(self: Arc<Self>) {
         let mut buffer = vec![0; READ_BYTES];
         loop {

@@ -159,7 +159,8 @@ pub(crate) async fn grant(context: &Context) -> ApiResult {
     Ok(json_response(&json!({"changed": true})))
 }
 
-/// `POST /roster/v1/access/logout`: ends the token of the request.
+/// `POST /roster/v1/access/logout`: revokes the request's token on all nodes, through Raft. Fails with status 409 if
+/// the request was not authenticated by a token.
 pub(crate) async fn log_out(context: &Context) -> ApiResult {
     let Some(Session { user, token: Some((token, _)), .. }) = context.principal.session() else {
         return Err(ApiError(StatusCode::CONFLICT, "this request was not authorized by a token".into()));

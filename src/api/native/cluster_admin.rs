@@ -59,14 +59,16 @@ async fn change(api: &Api, change: MemberChange) -> ApiResult {
     Ok(json_response(&json!({"id": id})))
 }
 
-/// `POST /roster/v1/cluster/rebalance`: moves clients until all nodes have about as many connections.
+/// `POST /roster/v1/cluster/rebalance`: moves clients until all nodes have about as many connections, or until that
+/// stops helping, and answers with a report. Fails with status 503 if a node that is not down is silent or not ready.
 pub(crate) async fn rebalance(context: &Context) -> ApiResult {
     let report =
         context.api.rebalance().await.map_err(|error| ApiError(StatusCode::SERVICE_UNAVAILABLE, error.to_string()))?;
     Ok(json_response(&json!(report)))
 }
 
-/// `POST /roster/v1/cluster/snapshot`: writes a Raft snapshot on this node.
+/// `POST /roster/v1/cluster/snapshot`: starts writing a Raft snapshot on this node, so that its log can be purged. Does
+/// not wait until the snapshot is written.
 pub(crate) async fn snapshot(context: &Context) -> ApiResult {
     context.api.group.snapshot().await?;
     Ok(json_response(&json!({"begun": true})))
@@ -88,8 +90,8 @@ struct RestoreNamespaceBody {
     apply: bool,
 }
 
-/// `POST /roster/v1/cluster/restore`: compares values from a backup with the cluster, and with `apply` writes those
-/// that differ.
+/// `POST /roster/v1/cluster/restore`: compares the values of one namespace from a backup with the cluster, and with
+/// `apply` writes those that differ. If a write fails, the restore stops there.
 pub(crate) async fn restore(context: &Context) -> ApiResult {
     let RestoreNamespaceBody { namespace, content, apply } = context.body()?;
     let values = decode(&BASE64_STANDARD.decode(content).map_err(bad_request)?).map_err(bad_request)?;

@@ -54,7 +54,8 @@ fn find(api: &Api, key: &Authorized<ConfigKey>, gray: &str, revision: Option<u64
     found.ok_or_else(|| ApiError::not_found(format!("there is no config {key}{what}")))
 }
 
-/// `GET /roster/v1/configs`: finds configs. The namespace `*` stands for all of them.
+/// `GET /roster/v1/configs`: lists the configs that match the filters and that the user may read, without their
+/// contents. The namespace `*` stands for all namespaces.
 pub(crate) async fn list(context: &Context) -> ApiResult {
     let Context { api, params, .. } = context;
     let [group, id, app, tags, formats, content] =
@@ -95,7 +96,8 @@ pub(crate) async fn history(context: &Context) -> ApiResult {
     Ok(json_response(&shown.collect()))
 }
 
-/// `GET /roster/v1/configs/listeners`: the listeners on all nodes. Those without their current content come first.
+/// `GET /roster/v1/configs/listeners`: lists the clients on all nodes that listen to a config. Clients that lack the
+/// content that they should have come first.
 pub(crate) async fn listeners(context: &Context) -> ApiResult {
     let mut all = context.api.config_listeners(&context.config()?).await?;
     all.entries.sort_by(|(_, (a, is_a)), (_, (b, is_b))| (is_a, &a.address).cmp(&(is_b, &b.address)));
@@ -234,7 +236,9 @@ pub(crate) async fn promote(context: &Context) -> ApiResult {
     Ok(json_response(&json!({"published": key.to_string(), "md5": md5})))
 }
 
-/// `DELETE /roster/v1/configs/content`: removes a config, or stops a gray release. Its versions stay.
+/// `DELETE /roster/v1/configs/content`: removes a config, or only stops the gray release in `gray`. The history of
+/// versions stays. A missing config is answered with `removed: false`. `expectedMd5` makes the change a
+/// compare-and-set.
 pub(crate) async fn remove(context: &Context) -> ApiResult {
     let Context { api, params, .. } = context;
     let key = context.config()?;

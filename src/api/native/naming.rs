@@ -50,7 +50,8 @@ pub(crate) async fn namespaces(context: &Context) -> ApiResult {
 }
 
 /// `GET /roster/v1/instances?service=&group=&namespace=&clusters=&healthyOnly=&consistency=`: lists the instances of a
-/// service, as clients see them. If health checks changed the health of an instance, it has the reason.
+/// service, as clients see them. An instance with a health status from probes also has `healthReason` and
+/// `healthSince`.
 pub(crate) async fn instances(context: &Context) -> ApiResult {
     let Context { api, params, .. } = context;
     let service = context.service()?;

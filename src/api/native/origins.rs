@@ -168,7 +168,8 @@ async fn propose(context: &Context, operation: OriginOperation) -> ApiResult {
     Ok(json_response(&json!({"changed": true})))
 }
 
-/// `GET /roster/v1/origins`: the status of all origins. With `clients` also their clients, failovers and blockers.
+/// `GET /roster/v1/origins`: the status of all registries from which instances are imported, gathered from all nodes.
+/// With `clients` it also has their clients, failovers and blockers. Fails while this node does not have all data.
 pub(super) async fn list(context: &Context) -> ApiResult {
     // A node that is catching up may not know all origins.
     context.reader()?.complete()?;

@@ -38,7 +38,9 @@ fn values(instance: &Instance) -> Value {
     json!({"weight": instance.weight, "enabled": instance.enabled})
 }
 
-/// Overrides the weight or `enabled` of an instance, or undoes that. Answers with the values before and after.
+/// `POST /roster/v1/instances/override`: overrides the weight or `enabled` of an existing instance through Raft, and
+/// answers with the values before and after. With `undo`, a value that the client itself publishes removes the
+/// override, and a request without values removes both overrides.
 pub(crate) async fn change(context: &Context) -> ApiResult {
     let OverrideBody { ip, port, cluster, weight, enabled, undo } = context.body()?;
     let service = context.service()?;

@@ -34,7 +34,8 @@ pub(crate) fn cluster_name(given: &str) -> Result<CompactString, ApiError> {
     Ok(name.into())
 }
 
-/// `GET /roster/v1/services/check?service=&group=&namespace=&cluster=`: shows the health check of a cluster.
+/// `GET /roster/v1/services/check?service=&group=&namespace=&cluster=`: shows the health check of one cluster of a
+/// service. The MySQL password is never shown, and other secrets only to admins.
 pub(crate) async fn show(context: &Context) -> ApiResult {
     let Context { api, params, .. } = context;
     let service = context.service()?;

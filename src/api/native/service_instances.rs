@@ -173,7 +173,8 @@ fn main_address(cluster: &Cluster, owner: Incarnation) -> Option<&str> {
 }
 
 impl Api {
-    /// The nodes that own what these clients publish for a service. Persistent instances have none.
+    /// Asks the engine which node owns each client's publication of `service`, for the clients of the instances in
+    /// `found`. Clients of persistent instances have no owner, and are left out.
     fn owners<'a>(
         &self,
         service: &ServiceKey,

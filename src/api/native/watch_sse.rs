@@ -120,8 +120,9 @@ fn event(update: &WatchMessage) -> Event {
     }
 }
 
-/// `GET /roster/v1/watch?namespace=&group=&service=&revision=`: sends services as server-sent events, and then their
-/// changes.
+/// `GET /roster/v1/watch?namespace=&group=&service=&revision=`: sends the matching services as server-sent events, and
+/// then their changes. A client resumes by naming its last revision in the header `Last-Event-ID`, or else in
+/// `revision`.
 pub(crate) async fn watch(context: &Context) -> ApiResult {
     let Context { api, params, .. } = context;
     let names = [params.text("namespace"), params.text("group"), params.text("service")];

@@ -54,6 +54,8 @@ pub(super) struct XdsClient {
 }
 
 impl XdsClient {
+    /// The state of a new stream, without subscriptions. `reader` records which endpoints the client has acknowledged,
+    /// so that drains can wait for it.
     pub(super) fn new(source: Arc<ResourceSource>, principal: Principal, reader: DiscoveryReader) -> Self {
         let watch = source.connections.service_watches().begin();
         let names = BTreeMap::new();

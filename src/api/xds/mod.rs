@@ -56,7 +56,8 @@ const AGGREGATED: &str = "/envoy.service.discovery.v3.AggregatedDiscoveryService
 /// The same methods for clients that ask for endpoints only.
 const ENDPOINTS: &str = "/envoy.service.endpoint.v3.EndpointDiscoveryService/";
 
-/// The path at which [`Xds::service`] serves a request to `path`. None if it is not for xDS.
+/// Maps the path of an xDS method to the one at which [`Xds::service`] serves it. So the methods for endpoints only
+/// (EDS) are served by the aggregated service (ADS). `None` if `path` is no xDS method that Roster serves.
 pub(crate) fn served_path(path: &str) -> Option<&'static str> {
     let method = path.strip_prefix(AGGREGATED).or_else(|| path.strip_prefix(ENDPOINTS))?;
     match method {
@@ -156,6 +157,7 @@ impl AggregatedDiscoveryService for Xds {
     type StreamAggregatedResourcesStream = ResponseStream<DiscoveryResponse>;
     type DeltaAggregatedResourcesStream = ResponseStream<DeltaDiscoveryResponse>;
 
+    /// Opens an xDS stream in the "state of the world" variant, once the node has loaded and the client is authorized.
     async fn stream_aggregated_resources(
         &self,
         request: Request<Streaming<DiscoveryRequest>>,
@@ -164,6 +166,7 @@ impl AggregatedDiscoveryService for Xds {
         Ok(Response::new(respond(SotwState::new(client), request.into_inner(), open)))
     }
 
+    /// Opens an xDS stream in the "delta" variant, once the node has loaded and the client is authorized.
     async fn delta_aggregated_resources(
         &self,
         request: Request<Streaming<DeltaDiscoveryRequest>>,

@@ -65,7 +65,8 @@ fn any(type_url: &str, message: &impl Message) -> Any {
     Any { type_url: type_url.to_owned(), value: message.encode_to_vec().into() }
 }
 
-/// The cluster of a name: the canonical name of its service. Illegal names stay as they are, and have no endpoints.
+/// The name of the xDS cluster to which the listener `asked` routes: the canonical name of its service. An illegal name
+/// stays as it is, and that cluster has no endpoints.
 fn cluster_of(asked: &str) -> String {
     name::service(asked).map_or_else(|_| asked.to_owned(), |service| name::of(&service))
 }

@@ -15,6 +15,7 @@ pub(super) trait XdsVariant: Send + 'static {
     /// What it gets.
     type Response: Send + 'static;
 
+    /// The state of the stream that both variants share: the client's principal, subscriptions and watches.
     fn client(&mut self) -> &mut XdsClient;
 
     /// Applies a request of the client to its subscriptions.
@@ -27,7 +28,9 @@ pub(super) trait XdsVariant: Send + 'static {
 /// The responses of one stream.
 pub(super) type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
-/// Answers requests until the client ends the stream, or its login ends.
+/// Turns an xDS client's requests into the stream of responses, which also carries later changes of its services.
+/// Yields an error status if the client's login ends or it subscribes to too many names. `open` counts the stream
+/// against its quota until the stream is dropped.
 pub(super) fn respond<F: XdsVariant>(
     variant: F,
     requests: Streaming<F::Request>,

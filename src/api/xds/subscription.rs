@@ -61,7 +61,7 @@ impl XdsSubscription {
     }
 
     /// Subscribes to a name, of which the client has `version`, and marks it as due. A name that is subscribed already
-    /// is left alone unless `again`.
+    /// is left alone unless `again`. Fails if the limit on the number of names or on their total length is reached.
     pub(super) fn add(
         &mut self,
         name: CompactString,
@@ -117,7 +117,8 @@ impl XdsSubscription {
         self.names.keys()
     }
 
-    /// Whether a response is due.
+    /// Whether a response may be needed: a request still needs an answer, or a subscribed resource is new or may have
+    /// changed.
     pub(super) fn is_due(&self) -> bool {
         self.unanswered || !self.due.is_empty()
     }

@@ -1,4 +1,4 @@
-//! `roster bench fleet`: the incarnation of a fleet of microservices on a temporary cluster of three nodes.
+//! `roster bench fleet`: the life cycle of a fleet of microservices on a temporary cluster of three nodes.
 //!
 //! Each client registers one instance and subscribes to some services (`layout.rs`). The phases are a cold start, rest,
 //! a rolling update of the largest service, and `kill -9` of the leader. Each lasts until all lists are right
@@ -179,7 +179,8 @@ impl<'a> Fleet<'a> {
         self.clients.iter().filter(|(_, client)| matches(client)).map(|(number, _)| *number).collect()
     }
 
-    /// Adds clients without a connection, and returns their numbers.
+    /// Adds a client for each role, without connecting it, and returns the numbers of the new clients. They count as
+    /// running from now on, so a list is only right if it has their instances.
     fn launch(&mut self, roles: Vec<ClientRole>) -> Vec<u32> {
         let first = self.clients.last_key_value().map_or(0, |(last, _)| last + 1);
         let add = |(number, role): (u32, ClientRole)| {
@@ -191,14 +192,16 @@ impl<'a> Fleet<'a> {
         (first..).zip(roles).map(add).collect()
     }
 
-    /// Disconnects a client. It first stops counting as running, so that the removal of its instance is no error.
+    /// Removes a client from the fleet, which closes its connection. The client first stops counting as running, so
+    /// that the removal of its instance is no error.
     fn stop(&mut self, number: u32) {
         let client = &self.clients[&number];
         self.running.0.write().entry(self.session.service(client.role.publishes).into()).or_default().remove(&number);
         self.clients.remove(&number);
     }
 
-    /// Has these clients connect to the living nodes and register, and then has them subscribe.
+    /// Spreads the clients with these `numbers` over the living nodes, where each connects and registers its instance.
+    /// When all have registered, they subscribe. Fails at the first error.
     async fn connect(&mut self, numbers: Vec<u32>) -> Result<()> {
         let register = |(turn, number): (usize, u32)| {
             let client = &self.clients[&number];
@@ -234,7 +237,8 @@ impl<'a> Fleet<'a> {
         Ok(())
     }
 
-    /// Runs the calls of many clients, some at a time. Ends with the first error.
+    /// Runs `calls` as tasks, at most `STARTING_AT_ONCE` at a time, and returns their results in the order in which
+    /// they ended. Fails at the first error.
     async fn run_all<T: Send + 'static>(
         &self,
         calls: impl Iterator<Item = impl Future<Output = Result<T, CallError>> + Send + 'static>,
@@ -248,7 +252,8 @@ impl<'a> Fleet<'a> {
         Ok(done)
     }
 
-    /// Waits until all lists are right. A client that has a wrong one after `--wait` counts as lost.
+    /// Waits until the lists of each client have exactly the instances of the running clients. Each client that still
+    /// has a wrong list after `--wait` is counted as lost, which makes the run fail.
     async fn converge(&self) {
         let until = Instant::now() + self.wait;
         for client in self.clients.values() {

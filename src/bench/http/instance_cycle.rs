@@ -26,7 +26,8 @@ pub(crate) struct InstanceCycle {
 }
 
 impl InstanceCycle {
-    /// The instances of one caller, of `count` instances in total.
+    /// Creates the cycle of the caller with the index `caller`. Of `count` instances in the services `names`, it gets
+    /// those whose number modulo `callers` is its index.
     pub(crate) fn new(names: &Arc<Vec<String>>, caller: usize, callers: usize, count: usize) -> Self {
         Self { names: Arc::clone(names), first: caller, step: callers, count, next: caller, round: 0 }
     }

@@ -92,6 +92,7 @@ impl HttpInstance {
         ask(Method::POST, "/v2/ns/instance", &query)
     }
 
+    /// The request that deregisters the ephemeral instance.
     pub(crate) fn deregister(&self) -> HttpRequest {
         let more = [("clusterName", "DEFAULT"), ("ephemeral", "true")];
         ask(Method::DELETE, "/v1/ns/instance", &self.address(&more))
@@ -163,7 +164,8 @@ pub fn token(body: &[u8]) -> Result<String, CallError> {
     login.map(|login| login.access_token).map_err(|error| CallError::Wrong(format!("cannot parse a login: {error}")))
 }
 
-/// Checks the code in the answer to a request. `what` names the request.
+/// Fails with a wrong answer unless the JSON response `body` has the `expected` value in its field `code`. `what` names
+/// the request in the error.
 pub(crate) fn check_code(body: &[u8], expected: u32, what: &str) -> Result<(), CallError> {
     match serde_json::from_slice(body) {
         Ok(CodeResponse { code }) if code == expected => Ok(()),

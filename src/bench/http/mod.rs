@@ -35,6 +35,7 @@ pub(crate) struct HttpLoad {
 }
 
 impl HttpLoad {
+    /// Fails if `--connections` is 0.
     pub(crate) fn check(&self) -> Result<()> {
         ensure!(self.connections > 0, "--connections must be at least 1");
         Ok(())
@@ -57,7 +58,8 @@ pub struct HttpCaller {
 }
 
 impl HttpCaller {
-    /// Creates a caller. The callers are spread over all nodes by their number.
+    /// Creates a caller for the node `number` modulo the number of nodes, so that numbered callers are spread over all
+    /// nodes. It connects with its first call.
     pub fn new(session: &BenchSession, number: usize) -> Self {
         Self {
             address: session.target.node(number).name.clone(),
@@ -131,7 +133,7 @@ impl HttpCaller {
         request.map_err(|error| CallError::Failed(format!("cannot build a request: {error}")))
     }
 
-    /// Sends a request and expects the answer `ok`.
+    /// Sends a change, such as a registration. Fails unless the response has status 200 and the body `ok`.
     pub async fn write(&mut self, ask: HttpRequest) -> Result<(), CallError> {
         match self.call(ask).await? {
             body if body == "ok" => Ok(()),
@@ -172,7 +174,8 @@ where
     Ok(())
 }
 
-/// Sends the same kind of request for all publications, for example to register them.
+/// Sends the request that `ask` builds for each instance in `all`, for example to register them. The `callers` share
+/// the work, and the progress bar shows `phase`. Fails at the first response that is not `ok`.
 pub(crate) async fn write_all(
     session: &BenchSession,
     phase: &'static str,

@@ -22,7 +22,7 @@ pub(super) struct AdminClient {
     token: String,
 }
 
-/// Repeats a step until it succeeds. Fails with its last error if that takes too long.
+/// Repeats `step` with short pauses until it succeeds. Returns its last error if it still fails after `TIMEOUT`.
 pub(super) async fn retry<T>(step: impl AsyncFn() -> Result<T>) -> Result<T> {
     let began = Instant::now();
     loop {
@@ -34,7 +34,8 @@ pub(super) async fn retry<T>(step: impl AsyncFn() -> Result<T>) -> Result<T> {
 }
 
 impl AdminClient {
-    /// Waits until the nodes with these main addresses accept a login.
+    /// Logs in as the first admin at each of these main addresses, and retries while the nodes start. Returns a client
+    /// whose requests carry the admin's token.
     pub(super) async fn connect(nodes: Vec<String>) -> Result<Self> {
         let http = roster_net::http::plaintext_client_builder().timeout(TIMEOUT).build()?;
         let mut admin = Self { http, nodes: nodes.into(), token: String::new() };

@@ -32,6 +32,8 @@ pub(super) struct JavaClient {
 }
 
 impl JavaClient {
+    /// Creates a provider of `service`, which does not connect before `run` is called. `number` determines the address
+    /// of its instance and its first node.
     pub(super) fn new(number: usize, service: String) -> Arc<Self> {
         Arc::new(Self {
             number,

@@ -114,6 +114,7 @@ impl OverloadObserver {
     }
 }
 
+/// The number of healthy instances in the JSON of a service, from a query or a push. 0 if the JSON has no `hosts`.
 pub(super) fn count_healthy(list: &Value) -> usize {
     list["hosts"].as_array().into_iter().flatten().filter(|host| host["healthy"] == true).count()
 }

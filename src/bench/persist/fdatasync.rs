@@ -24,7 +24,8 @@ pub struct DiskSpeed {
 }
 
 impl DiskSpeed {
-    /// Measures the disk of a directory for a second.
+    /// Measures how fast the disk of `dir` syncs: appends to a temporary file there and calls `fdatasync`, again and
+    /// again. Blocks the thread for a second.
     pub fn measure(dir: &Path) -> Result<Self> {
         let path = dir.join(format!("roster-bench-fdatasync-{}", std::process::id()));
         let measured = Self::measure_at(&path).with_context(|| format!("writing {}", path.display()));
@@ -47,7 +48,7 @@ impl DiskSpeed {
         Ok(Self { each, seconds: began.elapsed().as_secs_f64() })
     }
 
-    /// The median in microseconds.
+    /// The median time of one append with its `fdatasync`, in microseconds.
     pub fn p50(&self) -> f64 {
         self.each.value_at_quantile(0.5) as f64
     }

@@ -37,12 +37,13 @@ pub enum WriteTarget {
 }
 
 impl PersistLoad {
-    /// The directory for temporary nodes.
+    /// The directory for the data of temporary nodes and for measuring `fdatasync`: `--dir`, or else the system's
+    /// directory for temporary files.
     pub fn dir(&self) -> PathBuf {
         self.dir.clone().unwrap_or_else(std::env::temp_dir)
     }
 
-    /// Checks the options.
+    /// Fails if `--services` or a number of `--writers` is 0, or if there are fewer instances than writers.
     pub fn check(&self) -> Result<()> {
         ensure!(self.services > 0, "--services must be at least 1");
         ensure!(self.writers.iter().all(|writers| *writers > 0), "--writers must be at least 1");
@@ -55,7 +56,7 @@ impl PersistLoad {
 }
 
 impl WriteTarget {
-    /// Whether to write to a node. `leads` says whether it is the leader.
+    /// Whether this value of `--at` sends writes to a node. `leads` says whether that node is the Raft leader.
     pub fn asks(self, leads: bool) -> bool {
         self == Self::All || leads == (self == Self::Leader)
     }

@@ -105,7 +105,8 @@ async fn measure_writers(
     Ok(run.headed(format!("{writers} {plural}")))
 }
 
-/// The indices of the nodes to write to.
+/// The indices of the nodes that get the writes, as `--at` selects them by their Raft role. Fails if no node has that
+/// role.
 fn asked(statuses: &[RaftStatus], at: WriteTarget) -> Result<Vec<usize>> {
     let asked: Vec<usize> = (0..statuses.len()).filter(|place| at.asks(statuses[*place].leads)).collect();
     ensure!(!asked.is_empty(), "this cluster has no node for --at {at:?}");
@@ -123,6 +124,7 @@ struct WriteWorker {
 }
 
 impl LoopWorker for WriteWorker {
+    /// Writes the next persistent instance of this worker's cycle, with metadata that changes in each round.
     async fn step(&mut self) -> Result<(), CallError> {
         // The metadata must change, because a write that changes nothing is not proposed.
         let ask = self.cycle.next(true).persist();

@@ -90,7 +90,8 @@ async fn all_ready(session: &BenchSession) -> bool {
     true
 }
 
-/// Counts snapshots and purges of all nodes until `end`. Several between two reads count as one.
+/// Polls the nodes of `callers` until `end`, and returns how many Raft snapshots and how many log purges they made in
+/// total. Several between two reads of a node count as one. Fails if a node does not answer.
 pub(crate) async fn count_snapshots(
     mut callers: Vec<HttpCaller>,
     end: CancellationToken,

@@ -62,7 +62,7 @@ impl TemporaryCluster {
         self.launchers.iter().map(|(port, _)| address(*port)).collect()
     }
 
-    /// The process of each node.
+    /// The process id of each node, in the same order as `addresses`.
     pub fn pids(&self) -> Vec<u32> {
         self.nodes.iter().map(|child| child.0.id()).collect()
     }

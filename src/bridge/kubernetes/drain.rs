@@ -98,7 +98,8 @@ impl PodDrains {
         news.state.is_none()
     }
 
-    /// The instances at an address that are not drained, each with the time of its registration.
+    /// The instances at this IP and port, in any service, that are not drained yet. Each comes with the time of its
+    /// registration, which is always `Some` and becomes the time of its drain.
     fn undrained(&self, views: &Views, at: SocketAddr) -> impl Iterator<Item = (PodInstance, Option<HybridTime>)> {
         let all = self.instances.range((at, Arc::default(), Address::default())..).take_while(move |one| one.0 == at);
         all.filter_map(|one @ (_, key, address)| {

@@ -82,7 +82,8 @@ async fn connect() -> anyhow::Result<Client> {
     Ok(Client::try_from(config)?)
 }
 
-/// An error without the dump of the response, which kube adds to its message.
+/// The text of an error for the operator, cut to 400 characters, and without the dump of the response that kube adds to
+/// its message.
 fn brief(error: &impl ToString) -> String {
     format!("{:.400}", error.to_string().split(" (Status {").next().unwrap_or_default())
 }

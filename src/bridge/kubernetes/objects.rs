@@ -25,7 +25,8 @@ pub(super) const LABEL: &str = "roster/bridge";
 pub(super) const SERVICE_NAME: &str = "kubernetes.io/service-name";
 pub(super) const MANAGED_BY: &str = "endpointslice.kubernetes.io/managed-by";
 
-/// The IP of an instance. Clients write IPv6 also with brackets, or with the name of a device.
+/// Parses the IP of an instance or a pod, so that different spellings compare equal. Accepts IPv6 in brackets or with a
+/// `%device` suffix, and turns an IPv4-mapped address into IPv4. None for a host name.
 pub(super) fn parse_ip(text: &str) -> Option<IpAddr> {
     Some(text.trim_matches(['[', ']']).split('%').next()?.parse::<IpAddr>().ok()?.to_canonical())
 }
@@ -134,6 +135,7 @@ struct PodPort<'a> {
 }
 
 impl PodPort<'_> {
+    /// The IP and port, for comparing the pod with registered instances. None if the pod's address is no IP address.
     fn address(&self) -> Option<SocketAddr> {
         Some(SocketAddr::new(parse_ip(self.ip)?, self.port))
     }

@@ -110,7 +110,7 @@ impl SourceService {
 }
 
 impl NacosServer {
-    /// The namespaces that somebody has created.
+    /// Reads the namespaces that somebody has created in Nacos. The default namespace is left out.
     pub(super) async fn created_namespaces(&self) -> Result<Vec<Namespace>, BridgeError> {
         let all: Vec<SourceNamespace> =
             self.remote.get(self.pick("/v1/console/namespaces", "/v3/admin/core/namespace/list"), &[]).await?;
@@ -132,7 +132,8 @@ impl NacosServer {
         Ok(names.services.into_iter().filter(|(_, services)| !services.is_empty()).map(|(id, _)| id).collect())
     }
 
-    /// The namespaces in which a client of Nacos 3 has instances.
+    /// Asks Nacos 3 in which namespaces the client with this id has instances. That reveals namespaces which are in use
+    /// although nobody created them. Empty if Nacos does not know the client.
     pub(super) async fn namespaces_of(&self, client: &str) -> Result<Vec<CompactString>, BridgeError> {
         let all: Vec<PublishedService> =
             self.find("/v3/admin/ns/client/publish/list", &[("clientId", client)]).await?.unwrap_or_default();
@@ -199,8 +200,8 @@ impl NacosServer {
         Ok(service)
     }
 
-    /// Reads the instances of one cluster into `service`. Asks for a single page, because their order may change
-    /// between requests.
+    /// Reads the instances of one cluster into `service`, and adds them to its digest. Asks for a single page, because
+    /// their order may change between requests. Fails if Nacos sends fewer instances than it counts.
     async fn read_instances(
         &self,
         key: &ServiceKey,

@@ -114,7 +114,8 @@ pub fn inventory<'a>(
     })
 }
 
-/// Reads both sides anew. The report has what a running bridge would report, and also what it has not copied yet.
+/// Reads all of Nacos anew and compares it with Roster, without changing either, to decide whether a step of the
+/// migration is safe. The report has what a running bridge would report, and also what is not copied yet.
 pub fn compare<'a>(task: &'a BridgeTask, migration: &'a Migration) -> BoxFuture<'a, Result<BridgeReport, BridgeError>> {
     Box::pin(async move {
         let session = open(task, migration, SessionMode::Compare).await?;

@@ -15,7 +15,8 @@ use crate::remote::{AGENT, BridgeError};
 const MEMBERS: usize = 64;
 
 impl NacosServer {
-    /// The main addresses of all members, whatever their state.
+    /// Asks Nacos for the main addresses of all members of its cluster, whatever their state. Fails if it names more
+    /// than `MEMBERS`.
     pub(super) async fn members(&self) -> Result<BTreeSet<String>, BridgeError> {
         let all: Vec<MemberEntry> =
             self.remote.get(self.pick("/v1/core/cluster/nodes", "/v3/admin/core/cluster/node/list"), &[]).await?;
@@ -25,13 +26,15 @@ impl NacosServer {
         Ok(all.into_iter().map(|member| member.address).collect())
     }
 
-    /// The ids of all clients that register or subscribe, at any member. Each persistent instance has one. So have the
-    /// connections of a member that has ended, for about three minutes.
+    /// Asks Nacos for the ids of all clients that register or subscribe, at any member. Each persistent instance also
+    /// has an id. The connections of a member that has ended stay listed for about three minutes.
     pub(super) async fn client_ids(&self) -> Result<BTreeSet<String>, BridgeError> {
         self.remote.get(self.pick("/v2/ns/client/list", "/v3/admin/ns/client/list"), &[]).await
     }
 
-    /// The clients over HTTP and the open connections of this member, without those of bridges and of other members.
+    /// Lists who still uses this member of Nacos: the clients over HTTP by id, and the open gRPC connections as
+    /// `id SDK application`. Connections of bridges and of other members are left out. Nacos before 2.2 does not show
+    /// its clients over HTTP.
     async fn clients(&self) -> Result<BTreeSet<String>, BridgeError> {
         let mut all = if self.has_client_list { self.client_ids().await? } else { BTreeSet::new() };
         all.retain(|id| id.ends_with("#true"));

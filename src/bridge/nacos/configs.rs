@@ -27,12 +27,13 @@ fn tenant(namespace: &str) -> &str {
     if namespace == DEFAULT_NAMESPACE { "" } else { namespace }
 }
 
-/// The members that identify a config in the body of a gRPC request.
+/// Builds the JSON body that identifies a config in a gRPC request to Nacos. Callers may add further fields.
 fn grpc_names(key: &ConfigKey) -> Value {
     json!({"dataId": key.id, "group": key.group, "tenant": tenant(&key.namespace), "module": "config"})
 }
 
-/// Milliseconds since 1970, from a number or from a text such as `2026-12-25T01:23:25.784+08:00`.
+/// Parses a timestamp of Nacos into milliseconds since 1970. It is a number, or a text such as
+/// `2026-12-25T01:23:25.784+08:00`. None if the text is malformed.
 fn time(given: &NumberOrText) -> Option<Millis> {
     let text = match given {
         NumberOrText::Number(millis) => return Some(*millis),
@@ -62,7 +63,8 @@ pub(super) fn copied_at(at: Millis) -> ChangedBy {
     ChangedBy { at, message: "copied from Nacos".into(), ..ChangedBy::default() }
 }
 
-/// Converts a config or a history entry of Nacos. A history entry has its attributes in `extInfo`.
+/// Converts a config or a history entry of Nacos into a config of Roster, with `changed` as its author and time.
+/// Attributes that are empty or missing are taken from `extInfo`, where a history entry has them.
 fn config(key: &ConfigKey, detail: &ConfigDetail, changed: ChangedBy) -> Config {
     let more = detail.ext_info.as_deref().and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default();
     let get = |member: fn(&SourceAttributes) -> &Option<CompactString>| {
@@ -82,6 +84,7 @@ fn config(key: &ConfigKey, detail: &ConfigDetail, changed: ChangedBy) -> Config 
 }
 
 impl SourceHistoryEntry {
+    /// Whether this change concerns a gray release. Always false before Nacos 2.5, whose history does not say so.
     fn is_gray(&self) -> bool {
         self.publish_type.as_deref() == Some("gray")
     }
@@ -171,7 +174,8 @@ impl NacosServer {
         self.find(self.pick("/v1/cs/history", "/v3/admin/cs/history"), &self.config_names(key, &[("nid", &id)])).await
     }
 
-    /// The names of the running gray releases of a config, as far as its history shows them. Nacos has no list of them.
+    /// Finds the names of the running gray releases of a config by reading its whole history, because Nacos has no list
+    /// of them. Empty for r-nacos, and before Nacos 2.5, whose history does not mark gray releases.
     pub(super) async fn gray_names(&self, key: &ConfigKey) -> Result<Vec<CompactString>, BridgeError> {
         if self.dialect == Dialect::RNacos {
             return Ok(Vec::new());
@@ -219,7 +223,9 @@ impl NacosConnection {
         Ok(found.map(|detail| config(key, &detail, changed_by(&detail.change, now))))
     }
 
-    /// Reads the beta of a config: its gray release for a list of client addresses. None if there is no beta.
+    /// Reads the beta of a config: its gray release for a list of client addresses. None if there is no beta, and
+    /// always for r-nacos. Fails if the addresses are missing or invalid. `now` is the time of change if Nacos reports
+    /// none.
     pub(super) async fn beta(&self, key: &ConfigKey, now: Millis) -> Result<Option<Config>, BridgeError> {
         if self.server.dialect == Dialect::RNacos {
             return Ok(None);
@@ -250,7 +256,8 @@ impl NacosConnection {
         Ok(self.call("ConfigQueryRequest", body).await?.md5)
     }
 
-    /// Subscribes to the change notifications of a config, or unsubscribes if `listen` is false.
+    /// Subscribes to the change notifications of a config, or unsubscribes if `listen` is false. `md5` is that of the
+    /// content which the bridge knows.
     pub(super) async fn listen(&self, key: &ConfigKey, md5: &str, listen: bool) -> Result<(), BridgeError> {
         let context = json!({"dataId": key.id, "group": key.group, "tenant": tenant(&key.namespace), "md5": md5});
         let body = json!({"listen": listen, "configListenContexts": [context], "module": "config"});

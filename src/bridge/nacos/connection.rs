@@ -59,14 +59,15 @@ impl NacosConnection {
         self.send(kind, body, token).await
     }
 
-    /// Sends a request with this token, once the rate limit allows it.
+    /// Sends a gRPC request of the type `kind` once the rate limit allows it. Uses `token` as it is, and never logs in.
     async fn send(&self, kind: &str, body: Value, token: Option<String>) -> Result<MessageHead, BridgeError> {
         let remote = &self.server.remote;
         remote.pacer.wait(1).await;
         self.channel.call(kind, body, token).await.map_err(|error| bridge_error(remote, error))
     }
 
-    /// Like [`Self::call`], but adds the names of `service` to the body, and discards the response.
+    /// Sends a gRPC request of the type `kind` about one service, after logging in if needed. Adds the names of
+    /// `service` to `body`. Returns only whether Nacos has accepted the request.
     pub(super) async fn call_for(&self, kind: &str, service: &ServiceKey, mut body: Value) -> Result<(), BridgeError> {
         let ServiceKey { namespace, group, name } = service;
         for (member, value) in
@@ -83,7 +84,8 @@ impl NacosConnection {
         self.send("HealthCheckRequest", json!({"module": "internal"}), None).await.map(drop)
     }
 
-    /// Checks the connection after a pause. Fails at once when its stream ends.
+    /// Waits one second and then sends a health check. Callers repeat this to notice a dead connection. Fails at once
+    /// if the stream of pushes ends during the wait.
     pub(super) async fn beat(&self) -> Result<(), BridgeError> {
         let mut end = self.end.clone();
         tokio::select! {

@@ -114,7 +114,8 @@ fn list_pause(took: Duration, before: &mut Duration, share: u32) -> Duration {
     (took.min(std::mem::replace(before, took)) * share).clamp(CHECK_INTERVAL, 60 * CHECK_INTERVAL)
 }
 
-/// Mirrors Nacos into Roster from one server, and moves on to the next after each failure. Never completes.
+/// Mirrors Nacos into Roster from one server, and moves on to the next after each failure. Never completes, unless the
+/// migration has no URL.
 pub(crate) async fn run(task: &BridgeTask, migration: &Migration) {
     for url in migration.remote.urls.iter().cycle() {
         let Err(error) = follow(task, migration, url).await;
@@ -322,7 +323,7 @@ impl NacosMirror<'_> {
     }
 
     /// After `switch-config`, queues each config that changes in Roster, so that it is written to Nacos. Queues all
-    /// configs whenever the direction is switched.
+    /// configs whenever the direction is switched. Never completes.
     async fn watch(&self) -> SessionEnd {
         let task = self.session.task;
         let mut was_switched = self.session.is_switched();

@@ -131,8 +131,9 @@ impl NacosServer {
         Err(BridgeError::Invalid(format!("{} can only be read, because {why}; use --read-only", self.version)))
     }
 
-    /// What an old Nacos cannot show, each with advice on how the operator checks it by hand. Empty for r-nacos, which
-    /// has no gray releases, and whose clients fail to be listed at all.
+    /// Returns a blocker for each thing that this version of Nacos cannot show (gray releases by tag, clients over
+    /// HTTP), with advice on how to check it by hand. Empty for r-nacos: it has no gray releases, and listing its
+    /// clients fails anyway.
     fn blind_spots(&self) -> Vec<Difference> {
         let mut all = Vec::new();
         if self.dialect == Dialect::RNacos {
@@ -204,8 +205,8 @@ impl NacosServer {
     }
 }
 
-/// The difference for a paged list of `what` that had fewer `distinct` entries than its `count`. A change between two
-/// pages can cause that, so the next listing may be complete.
+/// Returns the blocker `unchecked-data` if a paged list of `what` had fewer `distinct` entries than its `count`, and
+/// None otherwise. A change between two pages can cause that, so the next listing may be complete.
 fn skipped_entries(what: &str, namespace: &str, distinct: usize, count: usize) -> Option<Difference> {
     (distinct < count).then(|| {
         BlockerKind::UncheckedData.because(format_args!(

@@ -85,15 +85,17 @@ impl ReadQueue {
         (self.items.len() - self.unread.len(), self.items.len())
     }
 
+    /// All items that the queue knows, whether or not they wait for a read.
     pub(super) fn items(&self) -> Vec<SourceItem> {
         self.items.keys().cloned().collect()
     }
 
+    /// Whether the queue knows the item. It need not be waiting for a read.
     pub(super) fn contains(&self, item: &SourceItem) -> bool {
         self.items.contains_key(item)
     }
 
-    /// Whether the backlog is empty. Urgent and running reads do not count.
+    /// Whether the backlog is empty, so that the resync may add its next item. Urgent and running reads do not count.
     pub(super) fn is_idle(&self) -> bool {
         self.backlog.is_empty()
     }

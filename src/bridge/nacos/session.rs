@@ -96,7 +96,8 @@ fn describe(key: &CommittedKey) -> String {
 }
 
 impl SourceItem {
-    /// The difference for an item that cannot be read or copied.
+    /// Turns the error of reading or copying this item into a difference. The kind of item decides which blocker the
+    /// difference causes.
     pub(super) fn unreadable(&self, error: &BridgeError) -> Difference {
         let kind = match self {
             // Either side may have a value that the other lacks, so this also blocks `abort`.
@@ -284,8 +285,9 @@ impl<'a> MigrationSession<'a> {
         theirs.map(|one| format!("the instance {} {warning}", address(one).host_port())).collect()
     }
 
-    /// Names the instances that have the mark of this cluster, but are not from here. The console of Nacos stores all
-    /// metadata of an instance that somebody edits, and the next owner of its address inherits them.
+    /// Returns a warning for each instance in `listed` that has the origin label of this cluster, although Roster has
+    /// no instance at its address. Such an instance is not imported. It happens because the console of Nacos stores all
+    /// metadata of an instance that somebody edits, and the next owner of the address inherits them.
     fn stray_marks(&self, key: &ServiceKey, listed: &[Instance]) -> Vec<String> {
         let mark = &*self.task.origin.mark;
         let marked = listed.iter().filter(|one| one.metadata.get(Origin::LABEL) == Some(mark));
@@ -525,8 +527,9 @@ impl<'a> MigrationSession<'a> {
         Ok(Vec::new())
     }
 
-    /// Copies `values`, which are all that Nacos has of one kind and service, and removes earlier copies that are not
-    /// among them. `first` is the lowest possible key of that kind and service.
+    /// Copies `values`, which are all that Nacos has of one kind and service, and then removes earlier copies that are
+    /// not among them. `first` is the lowest possible key of that kind and service. Writes only in the mode `Follow`,
+    /// and returns what could not be made equal.
     async fn copy_all(&self, first: CommittedKey, values: Vec<CommittedValue>) -> Differences {
         let state = self.task.group.state()?;
         let is_alike =
@@ -548,7 +551,8 @@ impl<'a> MigrationSession<'a> {
 
     /// Makes one persistent value in Roster equal to `theirs`, which is None if Nacos lacks the value. Writes only in
     /// the mode `Follow`. Returns a difference if the value cannot be copied, for example because it was changed in
-    /// Roster.
+    /// Roster. The first copy of a config also brings its history. A value that Nacos lacks is removed only if it seems
+    /// deleted on purpose, not lost.
     async fn copy(&self, key: CommittedKey, theirs: Option<CommittedValue>) -> Result<Option<Difference>, BridgeError> {
         let kind = match key {
             CommittedKey::Config(..) => BlockerKind::Configs,

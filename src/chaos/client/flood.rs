@@ -13,8 +13,8 @@ use super::{CallCounters, ClientInstance, NacosClient, ServerEndpoint, ignore_pu
 const CONNECTIONS: usize = 300;
 const IN_FLIGHT: usize = 64;
 
-/// For this time, 300 connections keep 64 registrations each in flight at one node. Returns how many were answered or
-/// refused.
+/// Overloads `node` for `duration`: 300 connections keep 64 registrations each in flight. Returns the number of
+/// responses, including refusals.
 ///
 /// The flood has a thread of its own. On the runtime of the caller it would slow the clients that are measured.
 pub async fn flood(node: &ServerEndpoint, duration: Duration) -> std::io::Result<u64> {

@@ -37,8 +37,9 @@ pub struct InstanceMetadata {
 }
 
 impl ClientInstance {
-    /// Creates the instance of a publisher. Numbers below 16 million give different addresses. They are loopback
-    /// addresses, because servers connect to persistent instances to check them.
+    /// Creates a healthy ephemeral instance with `version` in its metadata, and an IP address made from `number`.
+    /// Numbers below 16 million give different addresses. They are loopback addresses, because servers connect to
+    /// persistent instances to check them.
     pub fn new(number: usize, port: u16, version: u64) -> Self {
         let [_, b, c, d] = u32::try_from(number).unwrap_or(u32::MAX).to_be_bytes();
         Self {
@@ -58,13 +59,13 @@ impl ClientInstance {
         }
     }
 
-    /// Adds about so many bytes of metadata.
+    /// Adds a metadata entry with `bytes` filler characters, so that a workload can choose the size of its instances.
     pub fn padded(mut self, bytes: usize) -> Self {
         self.metadata.padding = "x".repeat(bytes);
         self
     }
 
-    /// The entry that lists must have for this instance.
+    /// This instance as it must appear in a list from the server, for comparisons with responses and pushes.
     pub fn host(&self) -> ListedInstance {
         ListedInstance {
             ip: self.ip.clone(),
@@ -170,6 +171,7 @@ pub struct ListedService {
 }
 
 impl ListedService {
+    /// A copy of the instances, sorted by address, so that lists can be compared whatever order the server chose.
     pub(crate) fn sorted_hosts(&self) -> Vec<ListedInstance> {
         let mut hosts = self.hosts.clone();
         hosts.sort_unstable();

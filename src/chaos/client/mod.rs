@@ -69,7 +69,8 @@ struct UnaryCalls {
 }
 
 impl NacosClient {
-    /// Connects and does the handshake. `tally` counts the traffic and the errors of the stream.
+    /// Connects to a node under the name of the load generator, and does the Nacos handshake. `tally` counts the
+    /// traffic and the errors of the push stream. `on_push` is called for each push.
     pub async fn connect(
         address: &ServerEndpoint,
         tally: Arc<CallCounters>,
@@ -78,7 +79,8 @@ impl NacosClient {
         Self::connect_as(AGENT, address, tally, on_push).await
     }
 
-    /// Like [`Self::connect`], with the name of an SDK. That decides which leases the client gets.
+    /// Connects to a node, does the Nacos handshake, and starts the periodic health checks. The client calls itself
+    /// `agent`, which may be the name of an SDK. That name decides which leases the server gives the client.
     pub async fn connect_as(
         agent: &str,
         address: &ServerEndpoint,
@@ -141,12 +143,14 @@ impl NacosClient {
         self.send(service, ClientAction::Deregister(instance)).await.map(drop)
     }
 
-    /// Registers several ephemeral instances of a service in one request.
+    /// Registers several ephemeral instances in one request. They replace this client's earlier instances of the
+    /// service.
     pub async fn batch(&self, service: &str, instances: &[ClientInstance]) -> Result<(), CallError> {
         self.send(service, ClientAction::Batch(instances)).await.map(drop)
     }
 
-    /// Registers a single instance as such, and several as a batch.
+    /// Replaces this client's instances of a service with `instances`. Uses a plain registration for exactly one
+    /// instance, and a batch registration otherwise.
     pub async fn publish(&self, service: &str, instances: &[ClientInstance]) -> Result<(), CallError> {
         match instances {
             [one] => self.register(service, one).await,
@@ -165,7 +169,8 @@ impl NacosClient {
         self.subscribe_to_clusters(service, "").await
     }
 
-    /// Like [`Self::subscribe`], for these clusters, which are separated by commas.
+    /// Subscribes to the instances of a service in `clusters`, and returns the current ones. The names of the clusters
+    /// are separated by commas. An empty text means all clusters.
     pub async fn subscribe_to_clusters(&self, service: &str, clusters: &str) -> Result<ListedService, CallError> {
         let reply = self.send(service, ClientAction::Subscribe(clusters)).await?;
         view(reply, service)

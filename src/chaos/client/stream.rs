@@ -28,7 +28,7 @@ impl ReceivedPush {
     }
 }
 
-/// For clients without subscriptions.
+/// A push callback that does nothing, for clients that have no subscriptions or do not check their pushes.
 pub fn ignore_pushes() -> PushCallback {
     Arc::new(|_| {})
 }

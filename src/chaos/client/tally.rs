@@ -133,7 +133,7 @@ impl CallCounters {
         self.notes.lock().clone()
     }
 
-    /// Keeps the text of a failure for the report, unless it is known or [`NOTES_KEPT`] is reached.
+    /// Keeps the text of a failure for the report, unless the same text or `NOTES_KEPT` texts are kept already.
     fn note(&self, text: &str) {
         let mut notes = self.notes.lock();
         if notes.len() < NOTES_KEPT && !notes.iter().any(|known| known == text) {

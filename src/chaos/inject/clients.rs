@@ -34,7 +34,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(250);
 const NONSENSE: usize = 64 * 1024;
 
 impl Injector {
-    /// Draws random nodes until one is ready, with pauses in between. After [`TRIES`] attempts it returns any node.
+    /// Returns a random node that is ready, as the target of a fault of clients. If `TRIES` draws with pauses in
+    /// between find no ready node, returns a random node that may not be ready.
     pub(super) async fn any_ready(&mut self) -> usize {
         for _ in 0..TRIES {
             let node = self.any();
@@ -102,7 +103,8 @@ impl Injector {
         Ok(Injection { target: name(node), evidence })
     }
 
-    /// Subscribes to services that change all the time, and does not read from its socket.
+    /// Connects a client to `node` that subscribes to services which change all the time, and then reads nothing for
+    /// `SLOW`. So the pushes pile up at the node. The result has no evidence if the client could not subscribe.
     pub(super) async fn slow_subscriber(&mut self, node: usize) -> Result<Injection> {
         let frozen = CancellationToken::new();
         let Ok(relay) = relay(&self.servers[node], frozen.clone()).await else {

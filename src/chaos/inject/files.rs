@@ -76,8 +76,9 @@ impl Injector {
         Ok(Injection { target: name(wanted), evidence: None })
     }
 
-    /// Waits until all nodes vote and have what the leader has now. Returns `wanted`, or the next node if that one
-    /// leads.
+    /// Chooses a follower whose files can be damaged safely: `wanted`, or the next node if `wanted` is the leader.
+    /// First waits until all nodes vote and have applied what the leader has committed so far. Fails if that takes
+    /// longer than `READY`.
     async fn healthy_follower(&self, wanted: usize) -> Result<usize> {
         let count = self.nodes.all.len();
         let committed = self.raft(self.nodes.leader().await?).await["committed"].as_u64();

@@ -91,7 +91,8 @@ impl Injector {
         Ok(Injection { target: name(node), evidence: Some(self.rejoined(node, before).await?) })
     }
 
-    /// Waits until a node votes as another member than `before`, and returns that as evidence.
+    /// Waits until `node` is a Raft voter with another id than its old id `before`. Returns a sentence with both ids,
+    /// as evidence for the report. Fails after `READY`.
     pub(super) async fn rejoined(&self, node: usize, before: u64) -> Result<String> {
         let until = Instant::now() + READY;
         loop {
@@ -103,7 +104,8 @@ impl Injector {
         }
     }
 
-    /// Shifts the wall clock of a node by `seconds` for a while, through the preloaded library.
+    /// Shifts the wall clock of a node by `seconds` through the preloaded library, and sets it right after `JUMPED`.
+    /// The result has no evidence if the node never read the wrong clock.
     pub(super) async fn jump(&mut self, node: usize, seconds: i64) -> Result<Injection> {
         let shim = self.shim(node)?;
         let before = shim.times()?;
@@ -115,7 +117,9 @@ impl Injector {
         Ok(Injection { target: name(node), evidence: (times > 0).then_some(evidence) })
     }
 
-    /// Breaks the disk until the node reports that its store failed. Then repairs the disk and restarts the node.
+    /// Makes the Raft files of a node fail with `wrong` until the node reports that its store failed, and a little
+    /// longer. Then repairs the disk and restarts the node. The result has no evidence if the node reported nothing
+    /// within `NOTICED`.
     pub(super) async fn break_disk(&mut self, node: usize, wrong: ShimFault) -> Result<Injection> {
         self.shim(node)?.set(wrong)?;
         let until = Instant::now() + NOTICED;
@@ -131,11 +135,13 @@ impl Injector {
         Ok(Injection { target: name(node), evidence: noticed.map(|why| format!("it reported: {why}")) })
     }
 
+    /// The handle that sets faults of the clock and the disk in a node. Fails if the nodes run without the preloaded
+    /// library.
     fn shim(&self, node: usize) -> Result<&Shim> {
         self.nodes.all[node].shim.as_ref().context("no library is preloaded into the nodes")
     }
 
-    /// The Raft id of a node if it is a voter.
+    /// Asks a node for its Raft id. `None` if the node is no voter or does not answer.
     pub(super) async fn member(&self, node: usize) -> Option<u64> {
         let cluster = self.nodes.cluster(node).await?;
         let raft = &cluster["raft"];

@@ -31,7 +31,8 @@ pub enum ShimFault {
     Clock(i64),
 }
 
-/// Writes the library to a directory and returns its path.
+/// Writes the embedded library that makes disks fail and clocks jump into `dir`, because `LD_PRELOAD` needs a file.
+/// Returns its path. Fails if this build has no such library.
 pub fn install(dir: &Path) -> Result<PathBuf> {
     ensure!(!LIBRARY.is_empty(), "this build has no library to preload, which needs Linux with glibc");
     let library = dir.join("shim.so");
@@ -39,8 +40,8 @@ pub fn install(dir: &Path) -> Result<PathBuf> {
     Ok(library)
 }
 
-/// For tests with a preloaded library of their own: compiles it into a directory and returns its path. It may use
-/// `real.rs`.
+/// Compiles the Rust file `source` with rustc into a shared library in `dir`, and returns the path of the library. For
+/// tests that preload a library of their own into a node. The source may use `real.rs`.
 pub fn compile(source: &Path, dir: &Path) -> Result<PathBuf> {
     let library = dir.join("shim.so");
     let rustc = std::env::var("RUSTC").unwrap_or_else(|_| "rustc".into());
@@ -73,12 +74,13 @@ impl Shim {
         Ok(Self { library: library.to_owned(), page, file, root })
     }
 
-    /// Preloads the library into a command.
+    /// Makes the process of `command` load the library, so that [`Shim::set`] can inject faults into it.
     pub fn preload_into(&self, command: &mut Command) {
         command.env("LD_PRELOAD", &self.library).env(PAGE, &self.page).env(ROOT, &self.root);
     }
 
-    /// Sets the fault. It replaces the one before.
+    /// Makes `wrong` the active fault of the node, at once and in place of the previous fault. `ShimFault::Nothing`
+    /// ends the fault.
     pub fn set(&self, wrong: ShimFault) -> Result<()> {
         let (what, how) = match wrong {
             ShimFault::Nothing => (0_i64, 0),
@@ -90,7 +92,7 @@ impl Shim {
         Ok(self.file.write_all_at(&what.to_ne_bytes(), 0)?)
     }
 
-    /// How often a fault has happened so far.
+    /// How often the library has injected a fault so far. It is the evidence that a fault has reached the node.
     pub(crate) fn times(&self) -> Result<u64> {
         let mut bytes = [0; 8];
         self.file.read_exact_at(&mut bytes, 16)?;

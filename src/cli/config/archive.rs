@@ -81,8 +81,8 @@ pub(super) struct ImportContent {
     pub(super) ignored: Vec<String>,
 }
 
-/// Splits sorted configs into parts of one namespace each. A node accepts the zip of a part, even if it does not
-/// compress at all.
+/// Splits sorted configs into parts that are uploaded as one zip file each. A part has configs of only one namespace,
+/// and stays below a node's size limit for requests even if it does not compress at all.
 fn parts(configs: &[Config]) -> impl Iterator<Item = &[Config]> {
     /// More than the names and attributes of a config take in a zip.
     const OVERHEAD: usize = 4 << 10;
@@ -123,7 +123,8 @@ impl ImportArgs {
         self.target.report(&report, &lines.join("\n"))
     }
 
-    /// Reads and checks the whole file. The configs are sorted.
+    /// Reads the file to import, as a MySQL dump if its name ends with `.sql`, and otherwise as a zip. Returns its
+    /// configs sorted by namespace, group and name. Fails if a config is invalid, or if there is no config.
     fn read(&self) -> anyhow::Result<ImportContent> {
         let bytes = std::fs::read(&self.file).context("cannot read it")?;
         let mut content = if self.file.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("sql")) {
@@ -143,7 +144,8 @@ impl ImportArgs {
         Ok(content)
     }
 
-    /// What an import would do with each config, as JSON and as text.
+    /// For `--dry-run`: compares `content` with the configs in the cluster, and returns what an import would do with
+    /// each config, as JSON and as text. Changes nothing.
     async fn preview(&self, content: &ImportContent) -> anyhow::Result<(Value, Vec<String>)> {
         let known = self.target.get("/configs", &[("namespace", "*")]).await?;
         let known: BTreeMap<_, _> = items(&known)
@@ -199,7 +201,7 @@ impl ImportArgs {
     }
 }
 
-/// Refuses a config that no node would accept.
+/// Fails if a config is too large or otherwise invalid, so that an import can stop before it has changed anything.
 pub(super) fn check(config: &Config) -> Result<(), ConfigError> {
     if config.content.len() > CONFIG_BYTES {
         Err(ConfigError::TooLong(config.content.len(), CONFIG_BYTES))

@@ -49,6 +49,8 @@ struct PlannedChange {
 }
 
 impl PlannedChange {
+    /// The path `GROUP/dataId` of the config's file in the directory. It also names the config in the output and in
+    /// `.roster/`.
     fn path(&self) -> String {
         format!("{}/{}", self.key.group, self.key.id)
     }

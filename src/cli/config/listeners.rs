@@ -104,7 +104,8 @@ fn format_listeners<'a>(listeners: impl Iterator<Item = &'a Value>) -> String {
     table.to_string()
 }
 
-/// Runs `roster config listeners`.
+/// Runs `roster config listeners`: prints the clients that listen to a config, and whether each has its current
+/// content. Warns if some nodes did not answer.
 pub(super) async fn show(config: &ConfigArgs) -> anyhow::Result<ExitCode> {
     let answer = config.target.get("/configs/listeners", &config.names().0).await?;
     say_missing(&answer);

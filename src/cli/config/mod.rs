@@ -338,11 +338,12 @@ async fn list(
     })
 }
 
+/// The content in the JSON of a config version. Empty if the JSON has none.
 fn content(version: &Value) -> &str {
     version["content"].as_str().unwrap_or_default()
 }
 
-/// The lines of a comparison, safe to print.
+/// Joins the lines of a diff into one text, with control characters escaped so that it is safe to print.
 fn comparison(lines: &[String]) -> String {
     lines.iter().map(|line| printable(line)).collect::<Vec<_>>().join("\n")
 }

@@ -53,7 +53,8 @@ struct DumpTables {
     ignored_tables: BTreeSet<String>,
 }
 
-/// Reads a dump. The configs of its default namespace go to `default_namespace`. An error names its line.
+/// Extracts the configs and namespaces from a MySQL dump of the database of Nacos, with notes on what is left out. The
+/// configs of the dump's default namespace go to `default_namespace`. An error names its line in the dump.
 pub(super) fn read(bytes: &[u8], default_namespace: &str) -> Result<ImportContent> {
     let text = str::from_utf8(bytes).map_err(|error| {
         let line = bytes[..error.valid_up_to()].split(|byte| *byte == b'\n').count();
@@ -97,12 +98,13 @@ fn is_insert(tokens: Tokens<'_>) -> bool {
     ["insert", "replace"].contains(&word(tokens).as_str())
 }
 
-/// Takes the first token if it is the `expected` one.
+/// Removes the first of `tokens` if it is `expected`, and returns whether it did.
 fn skip(tokens: &mut Tokens<'_>, expected: &Token) -> bool {
     tokens.first().is_some_and(|first| first.token == *expected) && tokens.split_off_first().is_some()
 }
 
-/// Takes a list in parentheses, and returns its items. None if there is no whole one.
+/// Removes a list in parentheses from the start of `tokens`, and returns the tokens of each item between its commas. If
+/// no complete list begins there, returns `None` and leaves `tokens` unchanged.
 fn list<'a>(tokens: &mut Tokens<'a>) -> Option<Vec<Tokens<'a>>> {
     let mut items = Vec::new();
     let mut start = 1;
@@ -161,7 +163,8 @@ fn unescape(literal: &str, quote: char) -> String {
 }
 
 impl DumpRow<'_> {
-    /// The value of a column. Empty if it is NULL or missing.
+    /// Decodes the SQL literal in a column of this row as text. Empty if the column is missing, `NULL` or `DEFAULT`.
+    /// Fails for other expressions, such as function calls.
     fn text(&self, column: &str) -> Result<String> {
         let Some(value) = self.values.get(column) else { return Ok(String::new()) };
         // A character set may come first, as in `_utf8mb4'text'`.

@@ -118,7 +118,8 @@ impl DevCluster {
         }
     }
 
-    /// Records that a starting node has become `ready` or has timed out. Prints the addresses if it was the last one.
+    /// Records that the starting node at `position` has become `ready` or has timed out. Prints the addresses of all
+    /// nodes if no other node is still starting.
     fn started(&mut self, position: usize, ready: bool) {
         let node = &mut self.nodes[position];
         if matches!(node.state, DevNodeState::Starting) {

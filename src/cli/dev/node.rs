@@ -57,7 +57,8 @@ pub(super) struct DevNode {
 }
 
 impl DevNode {
-    /// Starts a node. The returned future completes when the process ends.
+    /// Starts the process of the node `number`, and copies its output to standard error. The returned future completes
+    /// when the process ends. Dropping the future kills the process.
     pub(super) fn start(
         number: usize,
         address: &str,
@@ -98,8 +99,8 @@ impl DevNode {
     }
 }
 
-/// The port for DNS, if `ROSTER_DNS` turns it on. The nodes cannot share one, so it is higher by the same step as the
-/// main port.
+/// The DNS port of the node `number`, which counts from 1. `None` unless `ROSTER_DNS` names a port. The nodes cannot
+/// share a port, so the first node gets that port, and each further node a port that is `PORT_STEP` higher.
 fn dns_port(number: usize) -> Option<u16> {
     let first: u16 = std::env::var("ROSTER_DNS").ok()?.parse().ok()?;
     let above = PORT_STEP.checked_mul(u16::try_from(number - 1).ok()?)?;

@@ -29,7 +29,8 @@ pub struct Authenticated<S> {
     caller: RemoteNode,
 }
 
-/// Does the handshake on each accepted connection. Connections on which it fails are closed.
+/// Turns the connections accepted on the cluster port into those whose callers have passed the handshake. The others
+/// are closed. Handshakes run concurrently; if there are too many, a new handshake ends another one.
 pub fn authenticate<S>(
     peers: Arc<Peers>,
     accepted: impl Stream<Item = io::Result<(S, Option<SocketAddr>)>>,
@@ -52,7 +53,8 @@ where
     accepted.map(authenticate).buffer_unordered(HANDSHAKES + 1).filter_map(ready)
 }
 
-/// The source against whose limits a connection counts. All unknown addresses share one.
+/// The key under which a caller counts against the limits for handshakes and log messages, derived from its IP address.
+/// All callers with an unknown address share one key.
 fn source(address: Option<SocketAddr>) -> Source {
     address.map(|address| address.ip().into()).unwrap_or_default()
 }

@@ -29,7 +29,9 @@ impl PeerDialer for Peers {
 }
 
 impl Peers {
-    /// Like [`PeerDialer::channel`], over any kind of connection.
+    /// Creates a gRPC channel to the cluster port of the node with the main address `address`. The channel connects on
+    /// first use through `connector`, which the simulation replaces, and does the handshake. Fails for an illegal
+    /// address.
     pub(crate) fn channel_over<C, S>(&self, connector: C, address: &str) -> Result<Channel, AddressError>
     where
         C: Service<Uri, Response = TokioIo<S>, Error: Into<BoxError>, Future: Send> + Clone + Send + Sync + 'static,

@@ -103,8 +103,8 @@ fn decode_requester(requester: proto::Requester) -> Result<Requester, MessageErr
     Ok(Requester { address, user: requester.user.map(Into::into) })
 }
 
-/// Encodes an answer. None if the protocol has no form for it, as for a full quota. The caller then tries the write
-/// itself.
+/// Encodes the result of a forwarded write, and what its client publishes now (`state`). `None` if the protocol has no
+/// form for the result, as for a full quota. The forwarding node then gets an error, and tries the write itself.
 pub(super) fn encode_answer(
     result: Result<Reply, NodeError>,
     state: Option<&PublicationState>,

@@ -198,8 +198,8 @@ impl NodeCredentials {
         &self.methods
     }
 
-    /// Does the handshake on a connection that this node opened. Returns who answers, and the connection for everything
-    /// else.
+    /// Does the handshake on a connection that this node opened: starts TLS if `method` uses it, and both nodes prove
+    /// that they know the cluster secret. Returns the connection, ready for gRPC, and the node that answers.
     pub(super) async fn as_caller<S>(
         &self,
         method: &AuthenticationMethod,
@@ -223,8 +223,9 @@ impl NodeCredentials {
         Ok((socket, node))
     }
 
-    /// Does the handshake on a connection that another node opened. Returns who calls, and the connection for
-    /// everything else. Tells the caller why it is refused.
+    /// Does the handshake on a connection that another node opened, with TLS if the settings demand or allow it.
+    /// Returns the connection, ready for gRPC, and the calling node, which need not be a member. A refused caller is
+    /// sent the reason.
     pub(super) async fn as_listener<S>(&self, socket: S) -> Result<(PeerStream<S>, RemoteNode), HandshakeError>
     where
         S: AsyncRead + AsyncWrite + Unpin,
@@ -268,7 +269,8 @@ impl NodeCredentials {
         Ok(node)
     }
 
-    /// A new `Hello` of this node, encoded.
+    /// Builds the encoded first message of a handshake: this node's protocol version, cluster, address and incarnation,
+    /// and a new random challenge that keeps old proofs from being replayed.
     fn hello(&self) -> Result<Bytes, HandshakeError> {
         let hello = proto::Hello {
             version: PROTOCOL_VERSION,

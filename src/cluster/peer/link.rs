@@ -68,6 +68,8 @@ pub(super) enum LinkError {
 }
 
 impl From<BoxError> for LinkError {
+    /// Classifies why dialling a member failed: the member refused the handshake, this node refused it, or the member
+    /// is unreachable.
     fn from(error: BoxError) -> Self {
         match error.downcast_ref::<HandshakeError>() {
             Some(HandshakeError::RefusedByPeer(why)) => Self::Refuses(why.clone()),
@@ -139,7 +141,7 @@ impl PeerLink {
         }
     }
 
-    /// Removes the member from the metrics.
+    /// Sets the metric of this link to NaN, which says that the member was removed. Does not close the stream.
     pub(super) fn forget(&self) {
         self.gauge(f64::NAN);
     }
@@ -149,7 +151,8 @@ impl PeerLink {
         ::metrics::gauge!(names::PEER_LINK, "peer" => self.address.to_string()).set(up);
     }
 
-    /// The node that last answered at this address.
+    /// The incarnation of the node to which this link last had a stream, even if that has ended. `None` before the
+    /// first stream.
     pub(super) fn known(&self) -> Option<Incarnation> {
         *self.known.lock()
     }
@@ -175,7 +178,8 @@ impl PeerLink {
         self.up.lock().as_ref().filter(|up| up.peer.node == to).map(|up| act(&up.queue))
     }
 
-    /// To be called when the member connects to this node. Ends the pause before the next attempt.
+    /// Tells this link that its member has connected to this node, and so is up. If the link waits before its next
+    /// attempt to dial, it dials at once.
     pub(super) fn called(&self) {
         if self.peer().is_none() {
             self.called.notify_waiters();

@@ -19,7 +19,7 @@ impl LoggedOnce {
         logged.len() < LOGGED && logged.insert(what.to_owned())
     }
 
-    /// To be called when the connection works again. Later errors are logged again.
+    /// Forgets all logged messages, so that each is logged again if it recurs. Call it when the connection works again.
     pub(super) fn forget(&self) {
         self.0.lock().clear();
     }

@@ -105,7 +105,7 @@ impl fmt::Debug for PeerSecret {
 
 /// The node as this module uses it. Tests put a recorder in between.
 pub trait Core: Send + Sync + 'static {
-    /// Gives the node an input.
+    /// Passes an input to the engine of this node, and returns the engine's reply or refusal.
     fn handle(&self, input: Input) -> Result<Reply, NodeError>;
     /// The members, as the node sees them.
     fn cluster(&self) -> Arc<Cluster>;

@@ -56,7 +56,8 @@ pub(super) enum DropReason {
     Ended,
 }
 
-/// Creates a queue. Cancelling `cut` ends the stream. The queue cancels it itself when it is full.
+/// Creates both ends of the bounded queue of messages to one member: the end for adding messages, and the stream that
+/// gRPC sends. Cancelling `cut` ends the stream. The queue cancels `cut` itself when it is full.
 pub(super) fn queue(cut: CancellationToken) -> (Queue, OutgoingStream) {
     let (sender, receiver) = mpsc::channel(MAX_MESSAGES);
     let bytes = Arc::<AtomicUsize>::default();
@@ -93,6 +94,8 @@ impl Queue {
 impl Stream for OutgoingStream {
     type Item = proto::Frame;
 
+    /// Encodes the next queued message, and counts it in the metrics. A message above the size limit is logged and
+    /// skipped. The stream ends once `cut` is cancelled, even if messages still wait.
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<proto::Frame>> {
         loop {
             // Cancelling wakes nobody. That is not needed: a full queue always has a next message to wake the reader.
@@ -112,12 +115,12 @@ impl Stream for OutgoingStream {
     }
 }
 
-/// Counts a message that was dropped.
+/// Increments the metric of dropped messages between nodes, with `reason` as its label.
 pub(super) fn dropped(reason: &'static str) {
     ::metrics::counter!(names::PEER_DROPPED, "reason" => reason).increment(1);
 }
 
-/// The approximate size of a message, without encoding it.
+/// Estimates the size of a message in bytes without encoding it, for the byte limit of the queue.
 fn weight(message: &Message) -> usize {
     const SMALL: usize = 64;
     SMALL

@@ -115,8 +115,8 @@ impl Peers {
         self.by_address.get(address).cloned().map_or_else(|| parse_endpoint(&above), Ok)
     }
 
-    /// Where to dial a member. If there is an override for the id of the node, it wins, because the node may have
-    /// moved.
+    /// Where to dial the node with this main address: the route configured for the id of the node last seen there, or
+    /// else the route for the address, or else its cluster port. The id comes first, because the node may have moved.
     pub(super) fn endpoint(&self, address: &str) -> Result<Endpoint, AddressError> {
         let routed = self.known_at(address).and_then(|node| self.by_id.get(&node).cloned());
         routed.map_or_else(|| self.endpoint_of(address), Ok)
@@ -128,12 +128,13 @@ impl Peers {
         links.iter().find(|link| link.address == address)?.known().map(|known| known.node)
     }
 
+    /// A cheap copy of the current list of links, one for each other member, whether it is connected or not.
     fn links(&self) -> PeerLinks {
         self.links.borrow().clone()
     }
 
-    /// The members whose handshake with this node fails: the main address, and the reason as a text that follows the
-    /// address.
+    /// The members whose last handshake with this node was refused by either side, for `roster doctor`. Each has its
+    /// main address and the reason, worded to follow the address in a sentence, such as "refuses this node: ...".
     pub fn failed_handshakes(&self) -> Vec<(CompactString, String)> {
         self.links().iter().filter_map(|link| Some((link.address.clone(), link.refusal.lock().clone()?))).collect()
     }
@@ -146,7 +147,7 @@ impl Peers {
         }
     }
 
-    /// Is notified when the members change.
+    /// Returns a receiver that is notified whenever the list of members changes.
     pub(super) fn changes(&self) -> watch::Receiver<PeerLinks> {
         self.links.subscribe()
     }
@@ -239,7 +240,8 @@ impl Peers {
         Ok(decode_answer(answer.into_inner())?)
     }
 
-    /// To be called when a member connects to this node. If there is no stream to it, it is dialled at once.
+    /// Tells the link to the member with this address or node id that the member has connected to this node. If the
+    /// link has no stream, it dials at once instead of waiting for its next retry.
     pub(super) fn called(&self, address: &str, incarnation: Incarnation) {
         for link in self.links().iter().filter(|link| link.is_to(address, incarnation.node)) {
             link.called();

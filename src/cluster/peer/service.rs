@@ -47,7 +47,9 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 /// How long open calls may take to end when this node stops.
 const LINGER: Duration = Duration::from_secs(1);
 
-/// Serves the cluster port, including the services in `others`, until `stop` completes.
+/// Serves the cluster port until `stop` completes, and then gives open calls a second to end. Every connection must
+/// pass the handshake. Streams and forwarded writes are only for members, but the services in `others`, such as Raft,
+/// are also open to nodes that want to join.
 pub fn serve(
     peers: Arc<Peers>,
     listener: TcpListener,
@@ -63,7 +65,8 @@ pub fn serve(
     Box::pin(serve_on(peers, accepted.map(move |socket| socket.map(with_address)), others, stop))
 }
 
-/// Like [`serve`], on any kind of connections.
+/// Serves the cluster port as `serve` does, but on a stream of accepted connections with their remote addresses, so
+/// that the simulation can supply its own network.
 pub(crate) async fn serve_on<S>(
     peers: Arc<Peers>,
     accepted: impl Stream<Item = io::Result<(S, Option<SocketAddr>)>>,
@@ -106,6 +109,7 @@ where
 struct MemberGate(Arc<Peers>);
 
 impl Interceptor for MemberGate {
+    /// Refuses a gRPC call, and logs that, unless the calling node is a current member.
     fn call(&mut self, request: Request<()>) -> Result<Request<()>, Status> {
         self.0.check_member(caller(&request)).map_err(|refusal| {
             self.0.log_refusal(None, &refusal);
@@ -217,7 +221,8 @@ impl PeerService {
     }
 }
 
-/// The node that makes a call.
+/// The node that sent a gRPC request, as the handshake of its connection has identified it. Panics if the request did
+/// not come over such a connection.
 fn caller<T>(request: &Request<T>) -> &RemoteNode {
     request.extensions().get().expect("a connection is served after its handshake")
 }

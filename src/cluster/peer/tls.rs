@@ -83,6 +83,8 @@ struct Sides {
 }
 
 impl Sides {
+    /// Builds the TLS settings for calling other nodes and for answering them. Fails if other nodes would not accept
+    /// the certificate.
     fn new(credentials: &TlsCredentials) -> Result<Self, NodeCertificateError> {
         let (caller, called) = credentials.between_nodes()?;
         Ok(Self { caller: Arc::new(caller), called: Arc::new(called) })
@@ -102,7 +104,8 @@ impl PeerTls {
         Ok(())
     }
 
-    /// Encrypts a connection that this node opened.
+    /// Does the client side of the TLS handshake on a connection that this node opened. Fails unless the other side has
+    /// a certificate for nodes from the cluster's CA.
     pub(super) async fn call<S>(&self, socket: S) -> Result<TlsStream<S>, HandshakeError>
     where
         S: AsyncRead + AsyncWrite + Unpin,

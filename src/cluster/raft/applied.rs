@@ -88,6 +88,7 @@ impl AppliedState {
         effects.answers.push(answer);
     }
 
+    /// The last applied log entry and the hash of the state, by which members compare their data.
     fn checkpoint(&self) -> Checkpoint {
         Checkpoint { last: self.meta.last_log_id, hash: self.state.hash() }
     }
@@ -122,7 +123,8 @@ impl SharedAppliedState {
         self.history.lock().newest()
     }
 
-    /// Whether a member with this checkpoint certainly has other data than this one.
+    /// Whether the checkpoint of another member proves that its data has diverged from this node's. False if the recent
+    /// history cannot tell, for example because the other member is ahead or far behind.
     pub(super) fn contradicts(&self, other: Checkpoint) -> bool {
         self.history.lock().contradicts(other)
     }
@@ -159,8 +161,9 @@ impl SharedAppliedState {
         self.current.read().clone()
     }
 
-    /// Applies entries. Calls `show` with the changes, which must return once the registry shows them. Returns what
-    /// remains to be stored on disk, and the answers for the callers.
+    /// Applies committed entries to the state in memory, and wakes the tasks that wait for them. Calls `show` with the
+    /// changes, if there are any; `show` must return once the registry shows them. Returns what remains to be stored on
+    /// disk (the changed pairs and the new position in the log), and one answer for each entry.
     pub(super) async fn apply<F: Future<Output = ()>>(
         &self,
         entries: Vec<DecodedEntry>,
@@ -183,8 +186,8 @@ impl SharedAppliedState {
         (effects.pairs, meta, effects.answers)
     }
 
-    /// Replaces the whole state, which may take seconds. `show` gets the differences, and must return once the registry
-    /// shows them.
+    /// Replaces the whole state by one that the leader has sent, which may block for seconds. `show` gets the
+    /// differences from the old state, and must return once the registry shows them.
     pub(super) fn replace(&self, state: AppliedState, show: impl FnOnce(Vec<CommittedChange>)) {
         // This clone frees the old state, so that does not happen under the lock.
         let old = self.current();

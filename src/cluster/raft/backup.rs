@@ -40,7 +40,9 @@ impl Backup {
     pub const WARNING_HEADER: &str = "roster-warning";
 }
 
-/// Encodes a state on another thread, as fast as the stream is read. Drops `guard` when that thread is done.
+/// Streams the applied state in the format of a snapshot file, for a backup or a read replica. Another thread encodes
+/// it as fast as the stream is read, and drops `guard` when it is done. If the reader stalls for a minute, the stream
+/// ends with an error.
 pub(super) fn stream_state(applied: AppliedState, guard: impl Send + 'static) -> BoxStream<'static, io::Result<Bytes>> {
     let (sender, receiver) = mpsc::channel(CHUNKS);
     let encoding = spawn_blocking(move || {
@@ -54,6 +56,8 @@ pub(super) fn stream_state(applied: AppliedState, guard: impl Send + 'static) ->
 struct ChunkWriter(mpsc::Sender<Bytes>);
 
 impl Write for ChunkWriter {
+    /// Sends up to one chunk to the reader of the stream, and blocks while the channel is full. Fails if the reader is
+    /// gone, or has stalled for too long.
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let length = bytes.len().min(CHUNK_BYTES);
         let sending = self.0.send_timeout(Bytes::copy_from_slice(&bytes[..length]), STALL_TIMEOUT);
@@ -81,7 +85,8 @@ struct NamespaceContents {
 }
 
 impl BackupContents {
-    /// Counts the values of a state.
+    /// Counts the users of a state, and the configs, persistent instances and settings in each namespace, to show an
+    /// operator what a backup or salvaged data contains.
     pub fn of(state: &State) -> Self {
         let mut contents = Self::default();
         for value in state.all_values() {

@@ -88,7 +88,8 @@ enum BootstrapStep {
 }
 
 impl Group {
-    /// Bootstraps or joins a group. Returns when this node votes.
+    /// Makes this node a member of a Raft group: joins an existing group, or founds one with the other initial members.
+    /// Retries with backoff, and logs what it waits for. Returns only when this node is a voter.
     pub(super) async fn bootstrap_or_join(&self) {
         let mut pause = FIRST_PAUSE;
         let mut logged = String::new();
@@ -217,7 +218,8 @@ impl Group {
         decode_status(address.into(), answer.map_err(|status| status.message().to_owned())?)
     }
 
-    /// Asks these nodes at once. Returns the answers, and why the other nodes did not answer.
+    /// Asks the nodes at `addresses` concurrently for their Raft status; each compares `applied` with its own history.
+    /// Returns the answers, and the address and error of each node that gave none. Only for the thread of Raft.
     pub(super) async fn ask_all(
         &self,
         addresses: Vec<CompactString>,

@@ -29,7 +29,8 @@ impl Checkpoint {
     }
 }
 
-/// Whether no log can contain both entries: in a log, the entries of a later leader have higher indexes.
+/// Whether two log ids prove that their logs have diverged, because no log can contain both entries. In one log, the
+/// entries of a later leader have higher indexes.
 pub(super) fn exclude_each_other(one: LogId, other: LogId) -> bool {
     let order = one.leader_id.cmp(&other.leader_id);
     order.is_ne() && order != one.index.cmp(&other.index)
@@ -48,7 +49,8 @@ impl CheckpointHistory {
         Self { last: first.last, hashes: VecDeque::from([first.hash]) }
     }
 
-    /// Adds the checkpoint after the next entry.
+    /// Records the checkpoint after the next applied log entry, and forgets the oldest hash if the history is full.
+    /// Must be called for every entry, because hashes are found by their distance from the newest.
     pub(super) fn push(&mut self, next: Checkpoint) {
         self.last = next.last;
         self.hashes.truncate(HISTORY - 1);
@@ -59,7 +61,8 @@ impl CheckpointHistory {
         Checkpoint { last: self.last, hash: self.hashes[0] }
     }
 
-    /// Whether a member with this checkpoint certainly has other data. False if the history cannot tell.
+    /// Whether the checkpoint of another member proves that its data has diverged: its hash differs from this node's
+    /// hash at the same log index, or no log can contain both last entries. False if the history cannot tell.
     pub(super) fn contradicts(&self, other: Checkpoint) -> bool {
         let Some((ours, theirs)) = self.last.zip(other.last) else { return false };
         let hash = ours.index.checked_sub(theirs.index).and_then(|age| self.hashes.get(usize::try_from(age).ok()?));

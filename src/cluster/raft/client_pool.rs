@@ -27,7 +27,8 @@ impl ClientPool {
         Self { dialer, clients: Mutex::default() }
     }
 
-    /// A client with a connection of its own, which opens with the first request.
+    /// Creates a Raft client for the node with this main address, without adding it to the pool. The client has a
+    /// connection of its own, which opens with the first request. Fails only for an illegal address.
     pub(super) fn connect(&self, address: &str) -> Result<MemberClient, Status> {
         let channel = self.dialer.channel(address).map_err(|illegal| Status::invalid_argument(illegal.to_string()))?;
         Ok(RaftClient::new(channel).max_decoding_message_size(MESSAGE_BYTES).max_encoding_message_size(MESSAGE_BYTES))
@@ -51,9 +52,9 @@ impl ClientPool {
         self.clients.lock().retain(|address, _| is_kept(address));
     }
 
-    /// Sends a small request that may be repeated. If the answer is late, the link may be slow or the connection dead.
-    /// Only a second connection can tell, so the request is hedged on one. The pool keeps the connection that answers
-    /// first.
+    /// Sends a small request to the node at `address` on its pooled connection. That connection may be dead, so after
+    /// 400 ms without an answer the request is also sent on a new one. The request must therefore be safe to repeat.
+    /// Returns the first answer, and the pool keeps the connection that gave it. Gives up after 10 s.
     pub(super) async fn hedged<T, F>(&self, address: &str, request: impl Fn(MemberClient) -> F) -> Result<T, Status>
     where
         F: Future<Output = Result<Response<T>, Status>>,

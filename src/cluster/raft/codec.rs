@@ -31,7 +31,7 @@ pub(super) fn decode_log_id(id: proto::LogId) -> LogId {
     LogId::new(LeaderId::new(id.term, id.node), id.index)
 }
 
-/// A log entry as a message.
+/// Converts a Raft log entry into its protobuf message, for other members and for the disk.
 pub fn encode_entry(entry: &Entry) -> proto::Entry {
     let payload = match &entry.payload {
         EntryPayload::Blank => None,
@@ -41,7 +41,8 @@ pub fn encode_entry(entry: &Entry) -> proto::Entry {
     proto::Entry { id: Some(encode_log_id(&entry.log_id)), payload }
 }
 
-/// A message as a log entry. Its proposal stays encoded.
+/// Converts a protobuf message into a Raft log entry. The proposal in it stays encoded and is not checked. Fails if the
+/// id is missing or the membership is invalid.
 pub fn decode_entry(entry: proto::Entry) -> Result<Entry, MessageError> {
     let id = entry.id.ok_or(MessageError::Missing("the id of an entry"))?;
     let payload = match entry.payload {

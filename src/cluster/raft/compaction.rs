@@ -18,7 +18,9 @@ const KEPT_BYTES: u64 = 8 << 20;
 const SNAPSHOT_RETRY: Duration = Duration::from_secs(5);
 
 impl RunningRaft {
-    /// Writes snapshots and purges the log as it grows. Returns only if Raft has failed.
+    /// Limits the size of the log in bytes, which openraft does not: triggers a snapshot when enough bytes were
+    /// appended, and purges the entries that it covers, except for the newest megabytes. Returns only if Raft has
+    /// failed.
     pub(super) async fn compact_log(&self) -> Result<Infallible, Fatal<TypeConfig>> {
         loop {
             let known = self.metrics().snapshot;

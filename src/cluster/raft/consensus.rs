@@ -20,19 +20,23 @@ pub enum MemberChange {
 /// ones.
 #[tonic::async_trait]
 pub trait Consensus: Send + Sync {
-    /// Makes a change. When this returns `Ok`, the change is committed and this node has applied it.
+    /// Validates a change of persistent data, and commits it through the Raft leader. After `Ok`, this node has applied
+    /// the change. After `GroupError::Unknown` the change may still be made; all other errors mean that it was not
+    /// made.
     async fn propose(&self, proposal: Proposal) -> Result<Reply, GroupError>;
 
-    /// Returns once this node has applied every change that was acknowledged before the call.
+    /// Waits until this node has applied every change that was acknowledged before the call, as a strong read needs.
+    /// Fails if no leader confirms that in time, or if this node's data differs from the leader's.
     async fn catch_up(&self) -> Result<(), GroupError>;
 
-    /// False while this node catches up after a start, or cannot vouch for its data. True if it has only found no
-    /// leader to ask.
+    /// Whether this node answers from its persistent data. False while it catches up after a start, or cannot trust its
+    /// data. A member that has given up finding a leader counts as recovered, although its data may be old.
     fn is_recovered(&self) -> bool {
         true
     }
 
-    /// Waits until [`is_recovered`](Self::is_recovered) is true.
+    /// Waits until this node answers from its persistent data: it has caught up after its start or has given up finding
+    /// a leader, and it has no reason to distrust its data. There is no timeout.
     async fn recovered(&self) {}
 
     /// Whether this node is in contact with a leader, so that [`catch_up`](Self::catch_up) will not take long.
@@ -68,7 +72,7 @@ pub trait Consensus: Send + Sync {
     }
 }
 
-/// The answer of an implementation without a group.
+/// The error with which the default methods of `Consensus` say that this node has no Raft group.
 fn no_members() -> GroupError {
     GroupError::Unavailable("this node has no raft group".into())
 }

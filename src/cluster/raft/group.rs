@@ -272,12 +272,13 @@ impl Group {
         }))
     }
 
-    /// The gRPC service for other members.
+    /// The Raft gRPC service, which the server adds to the cluster port for other members and for nodes that want to
+    /// join.
     pub fn routes(self: &Arc<Self>) -> Routes {
         Routes::new(service::server(self.clone()))
     }
 
-    /// Another reference to this group.
+    /// A new `Arc` of this group, for a task that outlives the current call.
     pub(super) fn arc(&self) -> Arc<Self> {
         self.this.upgrade().expect("the caller holds a reference")
     }
@@ -302,10 +303,12 @@ impl Group {
         0.5 + f64::from((xxh3_64(&number.to_le_bytes()) >> 32) as u32) / f64::from(u32::MAX)
     }
 
+    /// Records whether Raft runs on this node, or why it does not, and wakes the tasks that watch for that.
     pub(super) fn set_participation(&self, part: Participation) {
         self.part.send_replace(part);
     }
 
+    /// Whether Raft runs on this node now, or why it does not.
     pub(super) fn participation(&self) -> Participation {
         self.part.borrow().clone()
     }
@@ -319,7 +322,8 @@ impl Group {
         matches!(self.participation(), Participation::Removed)
     }
 
-    /// Whether this node can take part in the group again only after a restart.
+    /// Whether Raft has failed on this node, or the group has removed the node. Neither ends while the process runs, so
+    /// retrying a proposal is useless.
     pub(super) fn is_out(&self) -> bool {
         matches!(self.participation(), Participation::Broken(_) | Participation::Removed)
     }
@@ -358,11 +362,13 @@ impl Group {
 }
 
 impl RunningRaft {
+    /// A copy of the state that openraft last reported, such as the role, the leader, the members and the log
+    /// positions.
     pub(super) fn metrics(&self) -> RaftMetrics {
         self.raft.metrics().borrow_watched().clone()
     }
 
-    /// The newest membership that this node knows.
+    /// The voters and learners according to the newest membership in this node's log, which may not be committed yet.
     pub(super) fn members(&self) -> RaftMembership {
         self.metrics().membership_config.membership().clone()
     }

@@ -98,11 +98,13 @@ impl IdentityFile {
         self.dir.join(NAME)
     }
 
+    /// Wraps an I/O error in an error that names the identity file.
     fn failed(&self, cause: io::Error) -> MemberIdentityError {
         MemberIdentityError::Io { path: self.path(), cause }
     }
 
-    /// Returns the disk id. Draws and stores one if there is none.
+    /// Returns the random id of this data directory, by which the group notices that a node's directory was emptied.
+    /// Draws and stores the id if there is none. Fails if its file is damaged or cannot be accessed.
     pub(super) fn disk_id(&self) -> Result<NodeId, MemberIdentityError> {
         let path = self.dir.join(DISK);
         let failed = |cause| MemberIdentityError::Io { path: path.clone(), cause };
@@ -120,7 +122,8 @@ impl IdentityFile {
         Ok(self.read()?.map(|(identity, _)| identity))
     }
 
-    /// Whether the store was created, according to the file.
+    /// Whether the identity file says that the Raft store was created. If so, a missing or empty store means that data
+    /// was lost. False without an identity file.
     pub(super) fn is_used(&self) -> Result<bool, MemberIdentityError> {
         Ok(self.read()?.is_some_and(|(_, stage)| stage == Stage::Used))
     }
@@ -144,7 +147,8 @@ impl IdentityFile {
         line.map(|line| parse(&line).ok_or_else(|| MemberIdentityError::Damaged { path: self.path() })).transpose()
     }
 
-    /// Stores an identity whose store does not exist yet. Durable when this returns.
+    /// Writes which member of which group this node is, with the stage `new`: the Raft store need not exist yet. This
+    /// also ends the stage `recovering`. Durable when this returns.
     pub(super) fn store(&self, identity: MemberIdentity) -> Result<(), MemberIdentityError> {
         let written = self.write(identity, Stage::New);
         #[cfg(test)]
@@ -152,12 +156,14 @@ impl IdentityFile {
         written
     }
 
-    /// Records that the store exists. Durable when this returns.
+    /// Records in the identity file that the Raft store exists, so that a later start notices if the store was deleted.
+    /// Durable when this returns.
     pub(super) fn mark_used(&self, identity: MemberIdentity) -> Result<(), MemberIdentityError> {
         self.write(identity, Stage::Used)
     }
 
-    /// Records that a recovery began. The node does not start until `store` is called. Durable when this returns.
+    /// Records that `roster cluster recover` is changing the store, so that no node starts on half-changed data.
+    /// Calling the method `store` ends that. Durable when this returns.
     pub(super) fn begin_recovery(&self, identity: MemberIdentity) -> Result<(), MemberIdentityError> {
         self.write(identity, Stage::Recovering)
     }
@@ -175,7 +181,8 @@ impl IdentityFile {
         durable::replace(&self.dir, name, |file| file.write_all(durable::seal(text).as_bytes()))
     }
 
-    /// Records that the group removed this node. Its member id is never used again.
+    /// Records that the group removed this node, by renaming the identity file. So the node never acts as that member
+    /// again, not even after a restart. Durable when this returns.
     pub(super) fn retire(&self) -> Result<(), MemberIdentityError> {
         let retired =
             fs::rename(self.path(), self.dir.join(RETIRED)).and_then(|()| fs::File::open(&self.dir)?.sync_all());
@@ -200,7 +207,7 @@ fn parse(line: &[u8]) -> Option<(MemberIdentity, Stage)> {
 }
 
 impl MemberIdentity {
-    /// Encodes another member of the same group.
+    /// The encoded identity of the member `id` of the same group, for addressing a request to that member.
     pub(super) fn of_member(self, id: u64) -> proto::Identity {
         Self { id, ..self }.encode()
     }

@@ -73,7 +73,9 @@ impl Group {
         }))
     }
 
-    /// Runs raft on the current async runtime until `stop` is cancelled. May be called once.
+    /// Runs Raft on the current async runtime until `stop` is cancelled, or this node is removed, rolled back or
+    /// diverged. If the store fails, the node goes on as a read replica in memory, so that clients still get current
+    /// data. May be called once.
     pub(super) async fn run(self: Arc<Self>, stop: CancellationToken) {
         // Nodes with the same seed would start elections at the same moments.
         let seed = self.settings.seed.unwrap_or(self.disk_id.0 as u64 ^ self.runtime.time());
@@ -117,8 +119,9 @@ impl Group {
         }
     }
 
-    /// Runs raft as long as this node can take part in the group, and starts it anew when the identity changes.
-    /// An error says how the store has failed.
+    /// Opens the store and runs Raft, after waiting for an identity if this node has none. Starts Raft anew when the
+    /// identity changes. Returns `Ok` when `stop` is cancelled, or this node is removed, rolled back or diverged. An
+    /// error says how the store or Raft has failed.
     async fn run_until(&self, stop: &CancellationToken) -> Result<(), String> {
         loop {
             let identity = self.identity_file().load().map_err(|error| error.to_string())?;
@@ -291,7 +294,8 @@ impl Group {
         file.mark_used(identity).map_err(|error| text(&error))
     }
 
-    /// Gives the stored state to the registry.
+    /// Passes the whole state that was loaded from disk to the registry, so that queries see it. Uses batches, so that
+    /// the node's lock is never held for long.
     fn show(&self, shared: &SharedAppliedState) {
         let state = shared.current().state;
         let mut changes = state.changes().peekable();
@@ -304,7 +308,8 @@ impl Group {
         tracing::info!(count = state.count(), "restored persistent instances, settings and configs");
     }
 
-    /// Does the work of a member until raft has to stop.
+    /// Runs the background tasks of a Raft member, such as becoming a voter, catching up, compacting the log and
+    /// cross-checking data. Ends them all when Raft has to stop, and returns the reason.
     async fn run_member(&self, running: &Arc<RunningRaft>, stop: &CancellationToken) -> StopReason {
         let become_voter = async {
             self.bootstrap_or_join().await;
@@ -333,7 +338,8 @@ impl Group {
         }
     }
 
-    /// Applies each change of the members to the cluster. Returns when this node is removed or raft fails.
+    /// Follows the Raft membership, and connects this node to the current members after each change. Also turns off
+    /// openraft's timers while this node leads alone. Returns when this node is removed or Raft fails.
     async fn watch_members(&self, running: &RunningRaft) -> StopReason {
         let mut changes = running.raft.metrics();
         let mut known: Option<BTreeMap<u64, RaftMember>> = None;
@@ -412,6 +418,7 @@ impl ChangeListener for RegistryListener {
     }
 }
 
+/// Whether the member `id` is the only voter in the last applied membership.
 fn is_only_voter(shared: &SharedAppliedState, id: u64) -> bool {
     shared.current().meta.last_membership.voter_ids().eq([id])
 }

@@ -45,7 +45,9 @@ const JOINT_PAUSE: Duration = Duration::from_secs(1);
 const FIRST_JOINED_ID: u64 = 1_000;
 
 impl Group {
-    /// Changes the members, through whichever node leads. Returns the id of the member that changed.
+    /// Adds or removes a member, or transfers the leadership, through whichever node leads. Retries while there is no
+    /// leader or the leader changes, until the operation times out. Returns the id of the affected member. After
+    /// `GroupError::Unknown` the change may still be made.
     pub(super) async fn change(&self, change: Change) -> Result<u64, GroupError> {
         let deadline = Instant::now() + OPERATION_TIMEOUT;
         loop {
@@ -322,13 +324,15 @@ impl Group {
 }
 
 impl RunningRaft {
+    /// The id and the record of the voter or learner with this main address, in the newest membership.
     fn member_at(&self, address: &str) -> Option<(u64, RaftMember)> {
         let metrics = self.metrics();
         let found = metrics.membership_config.nodes().find(|(_, member)| member.address == address);
         found.map(|(id, member)| (*id, member.clone()))
     }
 
-    /// The other voter that has received most of the log. Prefers members that are up.
+    /// As the leader: chooses a successor, the other voter that has received most of the log. Voters whose addresses
+    /// are in `up` come first. `None` if this node does not lead, or is the only voter.
     fn most_up_to_date(&self, up: &BTreeSet<CompactString>) -> Option<u64> {
         let metrics = self.metrics();
         let replicated = metrics.replication?;
@@ -385,7 +389,8 @@ impl MemberChangeError {
         Self::Refused(error.to_string())
     }
 
-    /// The reason why raft did not commit a log entry.
+    /// Classifies why openraft did not commit a log entry for a change of the members: the caller should ask the leader
+    /// again (`NotLeader`), nothing changed (`Refused`), or the change may still be made (`Unknown`).
     fn of_write(error: RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> Self {
         match error {
             RaftError::APIError(ClientWriteError::ForwardToLeader(ForwardToLeader { leader_id: None, .. })) => {
@@ -403,6 +408,8 @@ impl MemberChangeError {
         }
     }
 
+    /// The error for a change that no quorum confirmed in time. It is `Unknown`, because the change may still be
+    /// committed.
     fn no_quorum() -> Self {
         Self::Unknown("no majority of the members confirmed the change in time".into())
     }

@@ -102,6 +102,8 @@ pub(super) struct MemberConnection {
 }
 
 impl MemberConnection {
+    /// The encoded identity of the member that this connection leads to. Each request carries it, so that another node
+    /// at the same address refuses the request.
     fn target(&self) -> Option<proto::Identity> {
         Some(self.target.encode())
     }
@@ -154,6 +156,7 @@ impl MemberConnection {
     }
 }
 
+/// Reports an error to openraft as an unreachable member, so that openraft retries after a pause.
 fn unreachable(status: impl std::error::Error + 'static) -> RPCError<TypeConfig> {
     RPCError::Unreachable(Unreachable::new(&AnyError::new(&status)))
 }
@@ -166,6 +169,8 @@ fn illegible(illegal: &MessageError) -> RPCError<TypeConfig> {
 impl RaftNetworkV2<TypeConfig> for MemberConnection {
     type SnapshotData = SnapshotData;
 
+    /// Sends log entries or a heartbeat to the member, and records what it has acknowledged. Fails without sending if
+    /// the entries are about to be purged, so that openraft sends a snapshot instead.
     async fn append_entries(
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
@@ -301,8 +306,8 @@ impl MemberConnection {
     }
 }
 
-/// Streams the head and then the file. If the file cannot be read the stream ends early, and the receiver finds the
-/// snapshot incomplete.
+/// Streams a snapshot for another member: first `head`, and then the file in pieces, which a background task reads. If
+/// the file cannot be read, the stream ends early, and the receiver finds the snapshot incomplete.
 fn pieces(head: proto::SnapshotHead, file: SnapshotData) -> ReceiverStream<proto::SnapshotPiece> {
     let (sender, receiver) = mpsc::channel(PIECES);
     let send = async move {
@@ -325,7 +330,8 @@ fn pieces(head: proto::SnapshotHead, file: SnapshotData) -> ReceiverStream<proto
     ReceiverStream::new(receiver)
 }
 
-/// Decodes the answer to a request with the entries after `previous`, up to `last`.
+/// Decodes a member's answer to an append request with the entries after `previous`, up to `last`. The inner result is
+/// the last entry that the member has accepted, or its refusal: a conflict in the log, or a higher vote.
 fn decode_append(
     answer: proto::AppendAnswer,
     previous: Option<LogId>,
@@ -343,6 +349,8 @@ fn decode_append(
     })
 }
 
+/// Decodes a member's answer to a transfer of the leadership. The inner error says that the member has another vote
+/// than `from`, or lacks log entries up to `last`.
 fn decode_transfer(
     answer: proto::TransferAnswer,
     from: &Vote,

@@ -84,7 +84,9 @@ pub fn restore<'a>(backup: &'a Path, data: &'a Path, address: &'a str) -> BoxFut
     })
 }
 
-/// Creates the data of a new group in a directory beside `dir`, and returns that directory.
+/// Creates the Raft data of a new group with `state` in a temporary directory beside `dir`. The node at `address` is
+/// its only member. Removes what an earlier attempt left there. Returns that directory, which the caller must move to
+/// `dir`.
 async fn fill_beside(dir: &Path, state: State, address: &str) -> Result<PathBuf, OfflineError> {
     let beside = durable::beside(dir);
     if beside.exists() {
@@ -100,7 +102,8 @@ async fn fill_beside(dir: &Path, state: State, address: &str) -> Result<PathBuf,
     filled.map(|()| beside)
 }
 
-/// Creates the store of a group with one member. The store is closed when this returns.
+/// Writes the Raft data of a new group into `dir`: a snapshot of `state`, a vote, the cluster version, and a new
+/// identity. The node at `address` is the only member. The store is closed when this returns.
 async fn fill(dir: &Path, state: State, address: &str) -> Result<(), OfflineError> {
     let identity = MemberIdentity { group: random_bits()?, id: 1 };
     let store = Store::open(&dir.join("store"))?;
@@ -180,7 +183,8 @@ pub fn recover<'a>(data: &'a Path, address: &'a str, dry_run: bool) -> BoxFuture
     })
 }
 
-/// Opens the store of a stopped member, with all the checks of a start.
+/// Opens the Raft store of a stopped node, and returns it with the node's identity. Fails if the data is damaged or
+/// from a newer release, and with `Empty` if the node was never a member.
 fn open_member(dir: &Path) -> Result<(MemberIdentity, Store), OfflineError> {
     check_version(dir, ClusterVersion::NEWEST)?;
     let file = IdentityFile::new(dir);

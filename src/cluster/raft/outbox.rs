@@ -147,7 +147,8 @@ impl Group {
         index.ok().and_then(|index| waiting.remove(index)).is_some()
     }
 
-    /// Starts the next request if proposals wait and another request is allowed.
+    /// Takes the next batch of waiting proposals, and spawns a task that sends it to the leader. Does nothing if no
+    /// proposal waits, or if the batch should wait for more proposals or for earlier requests.
     fn send_batch(&self) {
         let batch = self.outbox.0.lock().take_batch(Instant::now());
         if let Some(batch) = batch {
@@ -256,8 +257,9 @@ impl Group {
         }
     }
 
-    /// Proposes commands that another node sent. Refuses those that this version cannot decode, because an entry that a
-    /// node cannot decode ends its part in the group.
+    /// As the leader: proposes the commands that another node has forwarded, and returns one result for each, in the
+    /// same order. Refuses the commands that this release cannot decode, because such a log entry would stop Raft on
+    /// this node.
     pub(super) async fn propose_for_another(
         &self,
         running: &RunningRaft,
@@ -333,6 +335,7 @@ impl Group {
     }
 }
 
+/// Encodes the leader's results for a batch of forwarded proposals, in the same order.
 pub(super) fn encode_answer(attempts: Vec<Attempt>) -> proto::ProposeAnswer {
     let encode = |attempt| match attempt {
         Attempt::Committed(outcome, index) => {
@@ -347,7 +350,8 @@ pub(super) fn encode_answer(attempts: Vec<Attempt>) -> proto::ProposeAnswer {
     proto::ProposeAnswer { results: results.collect() }
 }
 
-/// Decodes the results of `count` proposals.
+/// Decodes the leader's results for a batch of `count` proposals. An unreadable result becomes `Unknown`, because the
+/// proposal may be committed. A wrong number of results makes the whole batch `Unknown`.
 fn decode_answer(answer: proto::ProposeAnswer, count: usize) -> Result<Vec<Attempt>, Attempt> {
     let unreadable = || Attempt::Unknown("the leader's answer cannot be decoded".into());
     if answer.results.len() != count {

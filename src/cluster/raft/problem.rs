@@ -42,7 +42,7 @@ impl GroupProblem {
     /// The kinds of all problems, in the order of the variants.
     pub const KINDS: &[&str] = Self::VARIANTS;
 
-    /// A word for programs, such as `no_quorum`.
+    /// The name of the variant in snake case, such as `no_quorum`, for metrics and other programs.
     pub fn kind(&self) -> &'static str {
         self.into()
     }
@@ -52,7 +52,7 @@ impl GroupProblem {
         matches!(self, Self::Diverged | Self::StatesDiffer(_) | Self::SeparateCluster(_))
     }
 
-    /// What is wrong.
+    /// Tells an operator in `language` what is wrong, without the advice.
     pub fn description(&self, language: Language) -> String {
         match self {
             Self::Diverged => phrase!(
@@ -124,7 +124,7 @@ impl GroupProblem {
         }
     }
 
-    /// What to do. It never destroys data.
+    /// Tells an operator in `language` how to solve the problem. The advice never destroys data.
     pub fn advice(&self, language: Language) -> String {
         match self {
             Self::Diverged => phrase!(

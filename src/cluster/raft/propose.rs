@@ -256,7 +256,8 @@ impl Group {
         }
     }
 
-    /// Waits until this node has applied the log entry `index`, so that the caller can read its own write here.
+    /// Waits until this node has applied the log entry `index`, so that the caller can read its own write here. Fails
+    /// with `Unknown` at `deadline`, or if Raft does not run, although the entry is committed.
     async fn wait_until_applied(&self, index: u64, deadline: Instant) -> Result<(), GroupError> {
         let running = self.running().map_err(GroupError::Unknown)?;
         timeout_at(deadline, running.shared.wait_applied(index))

@@ -20,11 +20,14 @@ use roster_runtime::{DataDir, durable};
 const ROLLED_BACK: &str = "rolled-back";
 const DIVERGED: &str = "diverged";
 
-/// The directory with the data that was set aside from `dir`.
+/// The path of `raft.quarantine` beside the Raft directory `dir`, where data that was set aside is kept. It need not
+/// exist.
 pub(super) fn directory(dir: &Path) -> PathBuf {
     dir.with_extension("quarantine")
 }
 
+/// The path of `raft.rejoin` beside the Raft directory `dir`. The file lists the members that a rolled-back node must
+/// join.
 fn rejoin_file(dir: &Path) -> PathBuf {
     dir.with_extension("rejoin")
 }
@@ -69,16 +72,18 @@ pub(super) fn is_rejoining(dir: &Path) -> bool {
     rejoin_file(dir).exists()
 }
 
-/// Records that a node which was rolled back is a voter again.
+/// Removes the file `raft.rejoin`, if there is one, to record that a node which was rolled back is a voter again.
 pub(super) fn finish_rejoin(dir: &Path) -> io::Result<()> {
     durable::remove(&rejoin_file(dir))
 }
 
-/// Records that the data differs from that of the group.
+/// Creates the file `diverged` in `dir`, which records that this node's data differs from that of the group. So the
+/// node stays out of Raft after a restart.
 pub(super) fn mark_diverged(dir: &Path) -> io::Result<()> {
     durable::replace(dir, DIVERGED, |_| Ok(()))
 }
 
+/// Whether the Raft directory `dir` has the file that marks its data as different from that of the group.
 pub(super) fn is_diverged(dir: &Path) -> bool {
     dir.join(DIVERGED).exists()
 }

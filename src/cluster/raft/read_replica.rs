@@ -138,7 +138,8 @@ impl Group {
         }
     }
 
-    /// Replaces the applied state by that of the leader.
+    /// Downloads the leader's whole applied state, replaces the state in `shared` by it, and passes the differences to
+    /// the registry. For a read replica that cannot catch up from the log. Nothing is written to disk.
     async fn download(
         &self,
         client: &mut MemberClient,
@@ -162,6 +163,8 @@ impl Group {
     }
 }
 
+/// The status `DataLoss` for data of the leader that this node cannot decode. It makes a read replica refuse persistent
+/// data.
 fn unreadable(error: impl std::fmt::Display) -> Status {
     Status::data_loss(error.to_string())
 }

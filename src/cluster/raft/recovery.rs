@@ -59,7 +59,8 @@ impl Recovery {
         *self.availability.borrow() == Availability::default()
     }
 
-    /// Returns when this node answers: it has caught up, or has given up finding a leader.
+    /// Waits until this node answers from its persistent data: it has caught up or has given up finding a leader, and
+    /// it has no reason to refuse that data.
     pub(super) async fn finished(&self) {
         self.wait_for(|now| *now == Availability::default()).await;
     }
@@ -112,7 +113,8 @@ impl Group {
         self.recovery.wait_for(|now| now.refusal.is_some()).await;
     }
 
-    /// Replaces the known problems, and refuses persistent data if one of them demands it.
+    /// Replaces the problems that the status of this node reports. If one of them makes the data untrustworthy, logs it
+    /// and refuses persistent data. Otherwise ends any earlier refusal.
     pub(super) fn set_problems(&self, problems: Vec<GroupProblem>) {
         let reason = problems.iter().find(|problem| problem.stops_serving()).cloned();
         let before = std::mem::replace(&mut *self.problems.lock(), problems);

@@ -35,7 +35,7 @@ use crate::{
     },
 };
 
-/// The service, for the cluster port.
+/// Builds the Raft gRPC service for the cluster port, with the size limit of messages between nodes.
 pub(super) fn server(group: Arc<Group>) -> RaftServer<RaftService> {
     RaftServer::new(RaftService(group))
         .max_decoding_message_size(MESSAGE_BYTES)
@@ -60,6 +60,7 @@ impl RaftService {
     }
 }
 
+/// The gRPC status with which this node refuses Raft requests once Raft has been told to stop here.
 fn stopping() -> Status {
     Status::unavailable("this node is leaving raft")
 }
@@ -149,6 +150,7 @@ impl Raft for RaftService {
         Ok(Response::new(proto::AppendAnswer { result: Some(result) }))
     }
 
+    /// Handles a candidate's request for this node's vote. A pre-vote only asks whether this node would grant it.
     async fn vote(&self, request: Request<proto::VoteRequest>) -> Result<Response<proto::VoteAnswer>, Status> {
         let request = request.into_inner();
         let running = self.raft_of(request.target)?;

@@ -31,7 +31,7 @@ const BATCH: usize = 512;
 /// Gets all changes that are applied, in their order. The server gives them to the registry.
 #[tonic::async_trait]
 pub trait ChangeListener: Send + Sync {
-    /// Returns when readers see the changes. It may block its thread.
+    /// Passes committed changes to the registry, and returns when readers see them. It may block its thread.
     fn show(&self, changes: Vec<CommittedChange>);
 
     /// Like [`show`](Self::show), for the thread of Raft, which must not block because it sends heartbeats. The default
@@ -80,7 +80,8 @@ impl StateMachine {
     }
 }
 
-/// Waits for one entry, and also returns those that are ready behind it. Returns none at the end of the stream.
+/// Waits for the next committed entry, and returns it with those that are ready behind it, up to `BATCH`, so that they
+/// are applied together. The result is empty at the end of the stream.
 async fn next_batch<S>(entries: &mut S) -> Result<Vec<EntryResponder<TypeConfig>>, io::Error>
 where
     S: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin,
@@ -129,6 +130,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         SnapshotBuilder { state, applied, snapshots: self.snapshots.clone() }
     }
 
+    /// Replaces the applied state by a snapshot of the leader: stores the snapshot durably, drops the stored changes
+    /// that it covers, and passes the differences to the registry. Fails if the snapshot is damaged or does not match
+    /// `meta`.
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: SnapshotData) -> Result<(), io::Error> {
         // Openraft may have truncated log entries that conflict with this snapshot. Make that durable before a restart
         // can find the snapshot.
@@ -166,6 +170,7 @@ pub struct SnapshotBuilder {
 impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     type SnapshotData = SnapshotData;
 
+    /// Writes the snapshot durably, and then deletes the stored changes that it covers.
     async fn build_snapshot(&mut self) -> Result<SnapshotOf<TypeConfig, SnapshotData>, io::Error> {
         let AppliedState { state, meta } = self.state.clone();
         let (meta, snapshot) = self.snapshots.write(state, meta).await?;

@@ -92,7 +92,8 @@ impl MemberStatus {
 }
 
 impl Group {
-    /// The state of the group as this node sees it.
+    /// Collects how this node takes part in the Raft group, and its current problems, for operators and metrics. Asks
+    /// no other node, but checks the free disk space and whether data is in quarantine.
     pub(crate) fn status(&self) -> Status {
         let mut problems = self.problems.lock().clone();
         let (part, why, member) = match self.participation() {
@@ -124,7 +125,8 @@ impl Group {
         Status { part, why, member, problems }
     }
 
-    /// The problem if the membership has another address for this node than the one of this run.
+    /// Returns `AddressChanged` if the group has stored another main address for this node than the one that it
+    /// advertises now. The other members may then be unable to reach it.
     pub(super) fn changed_address(&self, running: &RunningRaft) -> Option<GroupProblem> {
         let stored = running.members().get_node(&running.identity.id)?.address.clone();
         let current = self.address();
@@ -140,7 +142,8 @@ fn nearly_full(free: u64, total: u64) -> Option<GroupProblem> {
 }
 
 impl RunningRaft {
-    /// Like [`MemberStatus::is_led`], without the cost of a whole status.
+    /// Whether this node has a working leader: within the last 3 s it has heard from the leader or, as the leader, from
+    /// a quorum. Cheaper than building a whole `MemberStatus`.
     pub(super) fn is_led(&self) -> bool {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();

@@ -41,7 +41,8 @@ pub enum VersionFileError {
     TooOld(PathBuf, BinaryTooOld),
 }
 
-/// Fails if a binary that understands `newest` must not use the data of the group in `dir`. Changes nothing.
+/// Checks before a start or a recovery that this binary can use the Raft data in `dir`. Fails if the cluster version
+/// noted there is above `newest`, the newest that the binary understands, or cannot be read. Changes nothing.
 pub fn check_version(dir: &Path, newest: ClusterVersion) -> Result<(), VersionFileError> {
     BinaryTooOld::check(load(dir)?, newest).map_err(|error| VersionFileError::TooOld(dir.to_owned(), error))
 }
@@ -101,7 +102,8 @@ impl Group {
         }
     }
 
-    /// Raises the version whenever this node leads and all members allow it. Never returns.
+    /// While this node leads, proposes to raise the cluster version to the newest that all members allow, which enables
+    /// newer kinds of log entries. Logs which members prevent that, and asks them again every 2 s. Never returns.
     pub(super) async fn raise_version(&self, running: &RunningRaft) {
         let mut logged = Vec::new();
         let leads = async || running.raft.wait(None).state(ServerState::Leader, "this node leads").await.is_ok();

@@ -37,7 +37,9 @@ pub struct Session {
 }
 
 impl Session {
-    /// Identifies a key, or a password hash. Each hash has its own salt, so this says nothing about the password.
+    /// A hash of a token key or a password hash. A session stores it instead of the secret, to detect later that the
+    /// key was dropped or the password changed. Each password hash has its own salt, so this says nothing about the
+    /// password.
     pub fn fingerprint(secret: impl AsRef<[u8]>) -> u64 {
         xxh3_64(secret.as_ref())
     }
@@ -136,19 +138,21 @@ impl AccessRules {
         self.permissions.values().flatten()
     }
 
-    /// The keys for tokens. None until the first one was made.
+    /// The current and previous secret keys that sign and verify login tokens. `None` until the first key is committed.
     pub fn keys(&self) -> Option<&Arc<TokenKeys>> {
         self.keys.as_ref()
     }
 
-    /// Whether a user has the same roles and permissions in these rules and in `other`.
+    /// Whether a user has the same roles and permissions in these rules and in `other`. If not, the user's open
+    /// connections and watches must be checked again.
     pub fn has_same(&self, other: &Self, user: &str) -> bool {
         let roles = (self.roles.get(user), other.roles.get(user));
         let is_same = |role| self.permissions.get(role) == other.permissions.get(role);
         roles.0 == roles.1 && roles.0.into_iter().flatten().all(is_same)
     }
 
-    /// A number that is the same on all nodes while the user has the same permissions.
+    /// A hash of the user's roles and their permissions, the same on all nodes. Watches mask their revisions with it,
+    /// so that a watch cannot be resumed after the user's permissions have changed.
     pub fn fingerprint(&self, user: &str) -> u64 {
         let mut hash = Fingerprint::default();
         for role in self.roles.get(user).into_iter().flatten() {

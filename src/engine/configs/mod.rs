@@ -165,19 +165,22 @@ impl Configs {
         self.by_serial.get(&serial).map(Arc::as_ref)
     }
 
-    /// The gray releases of a config. A beta is the first.
+    /// The gray releases of a config, in the order in which clients are matched against them: the beta (for chosen
+    /// addresses) first, and then those for tags.
     pub fn gray_releases(&self, key: &ConfigKey) -> impl Iterator<Item = &Config> + use<'_> {
         let key = key.clone();
         let all = self.gray.range((key.clone(), CompactString::default())..).map(|(_, config)| &**config);
         all.take_while(move |config| config.key == key)
     }
 
-    /// What a client gets of a config: the first gray release that is for it, or else the content for all.
+    /// The version of a config that a client gets: the first gray release whose audience includes the client, or else
+    /// the normal config. `None` if neither exists.
     pub(crate) fn served(&self, key: &ConfigKey, client: &Recipient) -> Option<&Config> {
         self.gray_releases(key).find(|config| config.audience.includes(client)).or_else(|| self.get(key, ""))
     }
 
-    /// The MD5 of what a client gets of a config. Empty if it gets nothing.
+    /// The MD5 of the config or gray release that a client gets, or an empty string if it gets none. Callers compare it
+    /// with the MD5 that a listener has, to tell whether the listener is up to date.
     pub fn served_md5(&self, key: &ConfigKey, client: &Recipient) -> &str {
         self.served(key, client).map_or("", |config| &config.md5)
     }

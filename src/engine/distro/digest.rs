@@ -5,7 +5,8 @@
 use roster_model::{Fingerprint, PublicationId, PublicationState, Published};
 use roster_wire::peer::{Bucket, DIGEST_BUCKETS};
 
-/// The hash of an id. Its low byte is the bucket.
+/// The hash of a publication's client and service, which is the same on all nodes. The record index uses it, and its
+/// low byte is the publication's digest bucket.
 pub(super) fn hash_id(id: &PublicationId) -> u64 {
     begin(id).finish()
 }
@@ -15,8 +16,8 @@ pub(super) fn bucket(id: &PublicationId) -> u8 {
     hash_id(id) as u8
 }
 
-/// Hashes the parts of a state that must be equal on all nodes. Never zero, because records use zero for "not
-/// computed".
+/// Hashes the id, version and instances of a publication, so that anti-entropy can compare a replica with the owner's
+/// state. Never zero, because records use zero for "not computed".
 pub(super) fn fingerprint(state: &PublicationState) -> u64 {
     let mut hash = begin(&state.id);
     hash.number(state.version.time.0);

@@ -38,8 +38,9 @@ pub(super) struct DetachingClient {
 }
 
 impl Distro {
-    /// Records that a peer incarnation accepted clients at this time. A client that was connected here by then cannot
-    /// have lost that peer, so it is no successor of the peer's clients.
+    /// Records that a peer incarnation still accepted clients at the time `at`. A client that had connected to this
+    /// node before then did not come here because that peer failed. So it is never taken for the successor of a client
+    /// of that peer.
     pub(crate) fn record_serving(&mut self, incarnation: Incarnation, at: SteadyTime) {
         let served = self.served.entry(incarnation).or_insert(at);
         *served = at.max(*served);

@@ -11,7 +11,8 @@ use crate::distro::record::{Location, RecordNo};
 /// Many small tables keep that pause short.
 const PARTS: usize = 256;
 
-/// The hash of a location.
+/// The hash of a service number and a client number, by which the index finds the record of a publication in the
+/// registry.
 pub(super) fn hash_location(location: Location) -> u64 {
     FixedState::default().hash_one(location)
 }
@@ -26,8 +27,8 @@ impl Default for HashIndex {
     }
 }
 
-/// The part of a hash, and the hash for the table of that part. A table reads the lowest and the highest bits, so the bits that
-/// are the same in all of the part move to the middle.
+/// Splits a hash into the number of its part (its low byte), and the hash to use within the table of that part. A table
+/// reads the lowest and the highest bits, so the byte that is equal in the whole part is moved to the middle.
 fn split(hash: u64) -> (usize, u64) {
     (hash as usize % PARTS, hash.rotate_left(24))
 }

@@ -68,10 +68,11 @@ impl DirtyRecords {
 }
 
 impl Distro {
-    /// The next batch of changes since the last call. With `all` it restarts from the first record.
+    /// Takes the next batch of changed records for the journal on disk: each with its state, or with `None` to delete
+    /// its entry. With `all` it restarts from the first record. `at` is hybrid time.
     ///
-    /// The journal has this node's own publications and those without an owner. For [`limits::JOURNAL_OF_ALL_MILLIS`] it also
-    /// has new replicas: they may just have changed their owner, so that no other journal has them.
+    /// The journal has this node's own publications and those without an owner. For [`limits::JOURNAL_OF_ALL_MILLIS`]
+    /// it also has new replicas: they may just have changed their owner, so that no other journal has them.
     pub(crate) fn journal_batch(
         &mut self,
         now: Tick,

@@ -25,12 +25,14 @@ impl SdkLeases {
         self.0[sdk as usize]
     }
 
-    /// Returns the shorter of the two leases for each SDK.
+    /// Returns the shorter of the two leases for each SDK. The settings use it to keep a reconnect lease within the
+    /// node lease.
     #[must_use]
     pub fn at_most(&self, other: &Self) -> Self {
         Self(std::array::from_fn(|sdk| self.0[sdk].min(other.0[sdk])))
     }
 
+    /// The longest lease of any SDK, in milliseconds.
     pub(super) fn longest(&self) -> Millis {
         self.0.into_iter().fold(0, Millis::max)
     }

@@ -137,7 +137,8 @@ pub(crate) struct Distro {
     counts: DistroCounts,
 }
 
-/// The id of a publication. It shares its names with the registry, which saves a third of the memory of a replica.
+/// Builds the id of the publication at a location of the registry. The id shares its names with the registry instead of
+/// copying them, which saves a third of the memory of a replica.
 fn shared_id((service, client): Location, registry: &Registry) -> PublicationId {
     PublicationId { client: registry.client(client).id.clone(), service: registry.service(service).key.clone() }
 }
@@ -398,7 +399,8 @@ impl Distro {
         self.records.remove(number);
     }
 
-    /// When [`Distro::expire`] has something to do.
+    /// When [`Distro::expire`] must run next: at the earliest end of a lease or tombstone, or the earliest takeover. At
+    /// once while a scan of the records or the detaching of a client is unfinished.
     pub(crate) fn next_due(&self) -> Option<Tick> {
         let reconcile_from = (self.reconcile_from.is_some() || !self.detaching.is_empty()).then_some(Tick::default());
         let tasks = [self.orphans.next_due(), self.next_tombstone_expiry(), self.takeovers.next_due()];

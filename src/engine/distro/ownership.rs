@@ -26,6 +26,8 @@ pub(super) struct Lease {
 }
 
 impl Lease {
+    /// A lease that has not been extended. `closed` is why the client's connection ended, or `None` if its node was
+    /// lost.
     pub(super) fn new(closed: Option<CloseReason>) -> Self {
         Self { extended: 0, closed }
     }
@@ -47,7 +49,8 @@ pub(crate) enum LeaseAction {
 }
 
 impl Distro {
-    /// How long the publications of a client stay after their owner is gone.
+    /// The milliseconds for which the publications of a client stay after its node is gone. It depends on the client's
+    /// SDK, because SDKs need different times to reconnect.
     pub(crate) fn node_lease(&self, client: &Attributes) -> Millis {
         self.leases.node.of(client.sdk())
     }
@@ -58,7 +61,8 @@ impl Distro {
         self.node_lease(&state.attributes).min(state.lease.unwrap_or(Millis::MAX))
     }
 
-    /// For how long after its removal a publication may still be restored from a journal: a lease, its extension, and the delays.
+    /// For how many milliseconds after its removal a publication may still be restored from another node's journal: a
+    /// lease, its extension, and the delays. Its tombstone is needed for that long.
     pub(super) fn journal_horizon(&self) -> Millis {
         2 * self.leases.node.longest() + 2 * limits::VERIFY_MILLIS
     }

@@ -89,7 +89,8 @@ impl Progress {
         Self { window, last_number: number, last_digest: number, ..Self::default() }
     }
 
-    /// The highest number that a message to the member had.
+    /// The highest number given to a sync message or digest for the member. A later `Progress` for the member continues
+    /// above it, so that a late answer cannot match a new message.
     pub(crate) fn highest_number(&self) -> u64 {
         self.last_number.max(self.last_digest)
     }
@@ -99,7 +100,7 @@ impl Progress {
         self.link == StreamState::Open
     }
 
-    /// The node that messages go to. None without a stream.
+    /// The member's node id, to address messages to it. `None` while no stream to the member is open.
     pub(crate) fn receiver(&self) -> Option<NodeId> {
         self.incarnation.filter(|_| self.is_linked()).map(|incarnation| incarnation.node)
     }
@@ -150,9 +151,9 @@ impl Progress {
         self.tasks.len() + self.in_flight.values().map(|flight| flight.records.len()).sum::<usize>()
     }
 
-    /// Starts or restarts a scan for the records of `owner` that changed at `since` or later. A restart keeps the
-    /// earlier `since`. An `owner` of `None` starts the initial sync. Does nothing before the first stream to the
-    /// member.
+    /// Starts or restarts a scan that relays to the member the records of `owner` that changed at `since` or later. The
+    /// member may lack them, because it does not hear from `owner`, or `owner` was removed. A restart keeps the earlier
+    /// `since`. An `owner` of `None` starts the initial sync. Does nothing before the first stream to the member.
     pub(crate) fn scan(&mut self, owner: Option<NodeId>, since: HybridTime) {
         if self.incarnation.is_some() {
             let since = self.scans.get(&owner).map_or(since, |scan| scan.since.min(since));
@@ -248,7 +249,8 @@ impl Progress {
         }
     }
 
-    /// When the oldest message must be acknowledged. The others cannot arrive before it.
+    /// When the oldest unacknowledged sync message times out. Only that message matters, because later ones cannot
+    /// arrive before it. `None` if nothing is in flight.
     fn ack_due(&self) -> Option<Tick> {
         self.in_flight.values().next().map(|flight| flight.due)
     }

@@ -82,7 +82,8 @@ fn subtract(owners: &mut Owners, record: &PublicationRecord) {
     }
 }
 
-/// Sets the hash of a record, and corrects the sums of its owner.
+/// Replaces the hash of a record's state, and updates the digest of its owner to match. `None` means that the hash is
+/// not computed yet, and takes the record out of the digest.
 fn set_hash(owners: &mut Owners, record: &mut PublicationRecord, hash: Option<u64>) {
     let before = record.hash();
     record.hash = hash.unwrap_or_default();
@@ -177,7 +178,8 @@ impl RecordTable {
         self.totals(owner).and_then(|totals| totals.table.as_ref()).map_or(NOTHING, DigestTable::buckets)
     }
 
-    /// How many records of all owners are in one bucket. `in_bucket` looks at each of them.
+    /// How many records are in one digest bucket, of all owners and including tombstones. This is the cost of
+    /// `in_bucket`, so anti-entropy uses it to limit a batch.
     pub(super) fn bucket_len(&self, bucket: u8) -> usize {
         self.by_id.part_len(bucket)
     }

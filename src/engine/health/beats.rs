@@ -76,7 +76,7 @@ impl Beats {
         HealthCounts { beating: self.beating.len(), ..self.counts }
     }
 
-    /// When [`Beats::poll`] has something to do.
+    /// When [`Beats::poll`] must next check an instance for a heartbeat timeout. `None` if no instance can time out.
     pub(crate) fn next_due(&self) -> Option<Tick> {
         self.beating.next_due().filter(|due| *due < Tick(Millis::MAX))
     }
@@ -90,7 +90,8 @@ impl Beats {
         self.beating.add(key, BeatState { last: now, registered, is_held: false }, due);
     }
 
-    /// Records that the client has just registered this instance here, so its content is current.
+    /// Records that the client has just registered this instance at this node, so that `may_be_stale` is false for it
+    /// and its heartbeats no longer cause a new registration. Call it after `watch`.
     pub(crate) fn confirm(&mut self, service: ServiceNo, client: ClientNo) {
         if let Some(beating) = self.beating.get_mut((service, client)) {
             beating.registered = Some(self.epoch);
@@ -125,14 +126,16 @@ impl Beats {
         self.beating.get((service, client)).is_some_and(|beating| beating.registered != Some(self.epoch))
     }
 
-    /// The time since the last heartbeat of an instance. None if its timeout is over. Also None if the client has not registered
-    /// here since a takeover.
+    /// The milliseconds since this node received the last heartbeat of an instance, as proof that its client is alive
+    /// here. `None` if this node expects no heartbeats of it, if its timeout is over, or if the client has not
+    /// registered here since a takeover.
     pub(crate) fn silence(&self, now: Tick, key: BeatKey, registry: &Registry) -> Option<Millis> {
         let silence = now.since(self.beating.get(key).filter(|beating| beating.registered.is_some())?.last);
         (silence < published(registry, key).instances()[0].heart_beat().timeout).then_some(silence)
     }
 
-    /// Expects no more beats of an instance.
+    /// Stops the heartbeat timeout of an instance, because it was removed, needs no more heartbeats, or has another
+    /// owner now. Does not change the registry.
     pub(crate) fn forget(&mut self, service: ServiceNo, client: ClientNo) {
         self.beating.remove((service, client));
     }

@@ -157,7 +157,8 @@ impl ProbeScheduler {
         self.times = switches.check_times();
     }
 
-    /// When [`ProbeScheduler::poll`] has something to do.
+    /// When [`ProbeScheduler::poll`] must next check whether an instance is due for a probe. `None` if no instance can
+    /// be probed.
     pub(crate) fn next_due(&self) -> Option<Tick> {
         self.instances.next_due()
     }
@@ -365,7 +366,8 @@ fn is_cut_off(cluster: &Cluster) -> bool {
     silent * 2 > cluster.peers.len()
 }
 
-/// The hash that decides the slot of an instance. All nodes compute the same.
+/// The hash of an instance's service and address. It decides at which moment in each interval the instance is probed.
+/// All nodes compute the same, so a node that takes over keeps the rhythm.
 fn hash(service: &ServiceKey, instance: &Instance) -> u64 {
     let mut hash = Fingerprint::default();
     hash.service(service);

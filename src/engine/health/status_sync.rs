@@ -62,7 +62,8 @@ impl StatusSync {
         }
     }
 
-    /// Starts a full sync to a newly connected member, which may need all health statuses before it serves.
+    /// Starts sending all health statuses to a newly connected member, which may need them before it serves. `poll`
+    /// sends them in batches.
     pub(crate) fn member_connected(&mut self, now: Tick, member: NodeId) {
         self.members.insert(member, DivergedMember { since: now, sent: Some(now), next: Some(None) });
     }
@@ -91,7 +92,8 @@ impl StatusSync {
         }
     }
 
-    /// When [`StatusSync::poll`] has something to do.
+    /// When [`StatusSync::poll`] may send the next batch of health statuses. `None` if no new status waits and no full
+    /// sync runs.
     pub(crate) fn next_due(&self) -> Option<Tick> {
         let is_due = !self.news.is_empty() || self.members.values().any(|member| member.next.is_some());
         is_due.then_some(self.next)

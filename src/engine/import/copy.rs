@@ -93,7 +93,9 @@ pub fn plan_copy(
     Ok(change.map(|change| copy(Some(change))))
 }
 
-/// The proposal that stores a value. `exists` says whether it replaces one. None for the kinds that are never copied.
+/// The proposal that stores a value, for a migration or for restoring a namespace from a backup. `exists` says whether
+/// the key already has a value, so that it is updated instead of created. `None` for the kinds that are never copied,
+/// such as switches and token keys.
 pub fn proposal_for(value: CommittedValue, exists: bool) -> Option<Proposal> {
     Some(match value {
         CommittedValue::Service { service, metadata, .. } if exists => {

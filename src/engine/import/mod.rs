@@ -94,7 +94,7 @@ fn weight(instance: &Instance) -> usize {
     instance.bytes().div_ceil(1024)
 }
 
-/// The instances of a service that an origin has in the registry, also hidden ones.
+/// The instances of a service that were imported from `origin`, including those that lists hide from callers.
 pub(crate) fn imports_of<'a>(view: &'a ServiceView, origin: &'a str) -> impl Iterator<Item = &'a Instance> {
     let own = view.publications.values().filter(move |publisher| publisher.client.id.origin() == Some(origin));
     own.flat_map(|publisher| publisher.instances())
@@ -117,7 +117,8 @@ pub fn mirrored(view: &ServiceView, own_label: &str) -> Vec<Instance> {
 }
 
 impl Importer {
-    /// An importer that has heard nothing. `own_label` is the label [`Origin::LABEL`] of what this cluster exports.
+    /// An importer that has heard nothing from `origin` yet. `own_label` is the label [`Origin::LABEL`] of what this
+    /// cluster exports. Instances with it are not imported, because they are echoes of this cluster's own.
     pub fn new(now: Tick, origin: &str, own_label: &str, rules: ImportRules) -> Self {
         Self {
             origin: origin.into(),
@@ -144,15 +145,16 @@ impl Importer {
         ImportCounts { services: self.listed.len(), held: self.delayed.len(), ..self.counts }
     }
 
-    /// Whether an instance is the origin's own: it is neither from this cluster nor from a third site. So there are no
-    /// loops.
+    /// Whether an instance that the origin lists may be imported. False if its labels show that the origin itself got
+    /// it from this cluster or from a third site. Importing such an instance would create a loop.
     pub(crate) fn accepts(&self, instance: &Instance) -> bool {
         let is_echo =
             instance.metadata.get(Origin::LABEL).is_some_and(|from| from == self.own_label || from == self.origin);
         !is_echo && instance.metadata.get(Origin::SITE_LABEL).is_none()
     }
 
-    /// The addresses that the origin has listed so far, and no longer lists after this update.
+    /// The addresses that the origin has listed so far, and would no longer list after `update`. Changes nothing, so a
+    /// caller can check for removals before it applies the update.
     pub fn dropped_by(&self, update: &ImportedService) -> Vec<Address> {
         let Some(known) = self.listed.get(&update.key) else { return Vec::new() };
         let staying: BTreeSet<_> =

@@ -62,8 +62,9 @@ impl Cluster {
         responsible(client, others.chain(this)).unwrap_or(self.this.node)
     }
 
-    /// The rank of this node for an origin, among the nodes that it hears. Rank 0 follows the origin. In a partition, each side has
-    /// such a node. None unless this node serves.
+    /// The position of this node in the order in which the reachable serving nodes take on the work for an origin. The
+    /// node with rank 0 imports from the origin. In a partition, each side has such a node. `None` unless this node
+    /// serves.
     pub fn rank_for(&self, origin: &str) -> Option<usize> {
         let client = ClientId::imported(origin, &Address::default());
         let heard = self.peers.iter().filter(|peer| peer.state == MemberState::Up && peer.takes_clients());
@@ -84,7 +85,8 @@ impl Cluster {
         self.phase == other.phase && self.peers.iter().map(of).eq(other.peers.iter().map(of))
     }
 
-    /// Whether a member is up that was not before. Until now it and this node did not forward writes to each other.
+    /// Whether a member is up in this view that was not up in `before`. Until now that member and this node did not
+    /// forward writes to each other, so each may have accepted writes of the same HTTP client.
     pub(crate) fn has_regained_member(&self, before: &Self) -> bool {
         let is_up = |peer: &Peer| peer.state == MemberState::Up;
         self.peers.iter().zip(&before.peers).any(|(now, before)| is_up(now) && !is_up(before))

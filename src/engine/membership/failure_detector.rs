@@ -68,7 +68,7 @@ impl Contact {
         matches!(self, Self::Resyncing | Self::Current)
     }
 
-    /// Whether messages of the member have stopped arriving.
+    /// Whether messages of the member have stopped arriving. False for a member that was never heard.
     pub(crate) fn is_silent(self) -> bool {
         matches!(self, Self::Silent(_))
     }
@@ -243,8 +243,9 @@ impl Members {
         &self.cluster
     }
 
-    /// Whether a client that lost `owner` may have registered at a member, and this node could not hear of it yet. Members that
-    /// have been suspect for longer than the `lease` of the client do not count.
+    /// Whether a client that lost `owner` may have registered again at another member whose changes have not reached
+    /// this node, because that member is silent or resyncing. The client's lease is then extended. Members that have
+    /// been suspect for longer than the `lease` of the client do not count.
     pub(crate) fn may_have_successor(&self, now: Tick, owner: Incarnation, lease: Millis) -> bool {
         let others = self.all.iter().filter(|member| member.peer.incarnation != Some(owner));
         others.filter(|member| member.peer.phase == Phase::Serving).any(|member| match member.contact() {
@@ -260,7 +261,8 @@ impl Members {
         self.all.iter().all(|member| member.contact() == Contact::Current)
     }
 
-    /// Whether a member that served neither answers nor refuses connections. Requests of clients may be waiting there.
+    /// Whether a serving member has fallen silent without refusing connections. Heartbeats of HTTP clients may be stuck
+    /// at that member, so their instances get more time before they expire.
     pub(crate) fn has_silent_member(&self) -> bool {
         self.all.iter().any(|member| {
             member.contact().is_silent()
@@ -269,7 +271,8 @@ impl Members {
         })
     }
 
-    /// Whether all members serve, and each receives the messages of all others.
+    /// Whether all members serve, and each receives the messages of all others. Only then may tombstones be forgotten
+    /// early.
     pub(crate) fn is_fully_connected(&self) -> bool {
         let is_well = |member: &Member| member.peer.phase == Phase::Serving && member.reports_silent.is_empty();
         self.are_all_current() && self.all.iter().all(|member| is_well(member) && !member.suspects_this_node)
@@ -493,14 +496,16 @@ impl Members {
         }
     }
 
-    /// Schedules a sync task for a record, for each member.
+    /// Schedules the current state of a publication or its tombstone to be sent to all members. A later poll sends it,
+    /// and further changes until then merge into the same task.
     pub(crate) fn schedule_sync(&mut self, now: Tick, record: RecordNo) {
         for member in &mut self.all {
             member.progress.schedule_sync(now, record);
         }
     }
 
-    /// Cancels the sync tasks of a record for all members.
+    /// Cancels the scheduled sending of a record to all members, because the record is forgotten or its owner sends a
+    /// newer state itself. Messages in flight are not affected.
     pub(crate) fn cancel_sync(&mut self, record: RecordNo) {
         for member in &mut self.all {
             member.progress.cancel_sync(record);

@@ -16,12 +16,14 @@ use crate::{
 };
 
 impl Node {
-    /// The members as readers see them. Another `Arc` after each change.
+    /// The current view of this node and the other members. Each change makes a new `Arc`, so the runtime detects a
+    /// change by comparing pointers.
     pub fn cluster(&self) -> &Arc<Cluster> {
         self.members.cluster()
     }
 
-    /// Applies a new list of members. For a joining node, this also starts the timeout of loading.
+    /// Replaces the list of members with `addresses`, which may include this node. A removed member counts as dead, so
+    /// the leases of its clients begin. For a joining node, this also starts the timeout of loading.
     pub(super) fn membership(&mut self, now: Now, addresses: Vec<CompactString>) {
         self.detect_pause(now);
         self.members.set(addresses, self.time(now));
@@ -157,7 +159,8 @@ impl Node {
         result
     }
 
-    /// Queues a message for the next poll. Without a stream it is dropped, because all important messages are repeated.
+    /// Queues a message to the member `to`, for the next poll to return. If no stream to that member is open, the
+    /// message is dropped. That is safe, because all important messages are repeated.
     pub(super) fn queue_message(&mut self, to: NodeId, message: Message) {
         if self.members.get_mut(to).is_some_and(|member| member.progress.is_linked()) {
             self.outputs.push(Output::Peer { to, message });
@@ -273,7 +276,8 @@ impl Node {
         }
     }
 
-    /// When [`Self::poll_cluster`] has something to do.
+    /// When [`Self::poll_cluster`] must run next: at once if outputs are queued or a graceful shutdown can finish, and
+    /// otherwise at the earliest timer of the members, Distro, pause detection or loading.
     pub(super) fn cluster_due(&self) -> Option<Tick> {
         if !self.outputs.is_empty() || (self.leaving && self.members.have_acknowledged_leave()) {
             return Some(Tick(0));

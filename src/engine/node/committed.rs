@@ -46,7 +46,8 @@ impl Node {
         }
     }
 
-    /// Applies a change of a config, and tells its listeners and watchers. Returns false if the change is about something else.
+    /// Applies a committed change of a config, and notifies the listeners, fuzzy watchers and waiting HTTP requests
+    /// that it affects. Returns false, and does nothing, if the change is not about configs.
     fn change_config(&mut self, now: Now, change: &CommittedChange) -> bool {
         let Some(change) = self.reader.configs.write().change(change) else { return false };
         if let ConfigChange::Existence(key) = &change {
@@ -59,8 +60,8 @@ impl Node {
         true
     }
 
-    /// Refuses a change that needs a higher cluster version, because a member with an older release could not decode
-    /// it.
+    /// Fails if the cluster version is below `needed`. Call it before a change that needs a newer data format, because
+    /// a member with an older release could not decode that change.
     pub(super) fn require_version(&self, needed: ClusterVersion) -> Result<(), RegistryError> {
         if needed > self.cluster_version {
             Err(RegistryError::NeedsUpgrade(needed, self.cluster_version))
@@ -100,7 +101,7 @@ impl Node {
     }
 
     /// The operators' overrides that a deregistration has ended on this node, but whose removal Raft has not committed
-    /// yet. Each comes with the time at which it was set.
+    /// yet. Each comes with the time at which it was set. The runtime reads them so that their removal can be proposed.
     pub fn ended_overrides(&self) -> &BTreeMap<CommittedKey, SteadyTime> {
         self.registry.ended_overrides()
     }
@@ -113,8 +114,8 @@ impl Node {
         self.probes.switch(&switches);
     }
 
-    /// Refuses subscriptions and proposals while this node may lack committed changes, because it could answer from
-    /// outdated data.
+    /// Fails if `asked` is a subscription, a UDP poll or a proposal to validate, and this node may lack committed
+    /// changes that affect the answer. All other inputs pass, so ephemeral writes still work.
     pub(super) fn check_recovered(&self, asked: &Input) -> Result<(), NodeError> {
         match asked {
             _ if !self.reader.is_recovering() => Ok(()),

@@ -62,8 +62,9 @@ impl Node {
         self.change(now, Cause::Closed(reason), |registry| disconnect(registry, id));
     }
 
-    /// The lease for the publications of a disconnected client that is expected to reconnect. None if they must be
-    /// removed at once.
+    /// Decides whether the publications of a disconnected client stay for a lease, and returns that lease without
+    /// starting it. They stay if the client is expected to reconnect, if this node is leaving, or if the client may
+    /// have moved during a pause of this node. `None` if they must be removed at once, or the client publishes nothing.
     fn hold(&self, now: Tick, client: ClientNo, reason: CloseReason) -> Option<ClientHold> {
         self.registry.next_published(client, None)?;
         if self.is_in_doubt(client) {

@@ -8,9 +8,9 @@ use crate::{
 };
 
 impl Node {
-    /// Passes a client's answer to a push to the push engine and to the fuzzy watches, which share their push numbers.
-    /// Without a number it is for the oldest list or config push. Replies with the time from the change to the ack, if
-    /// such a push succeeded.
+    /// Handles a client's ack or refusal of a push: an instance list, a config notification or a fuzzy watch
+    /// notification. If `push` is `None`, the answer is for the client's oldest list or config push. Replies with the
+    /// milliseconds from the change to the ack, if a list or config push succeeded.
     pub(super) fn acked(&mut self, now: Now, client: &ClientId, push: Option<PushNo>, success: bool) -> Reply {
         let Some(client) = self.registry.client_no(client) else { return Reply::Acked(None) };
         if let Some(push) = push {
@@ -21,7 +21,8 @@ impl Node {
         Reply::Acked(delay)
     }
 
-    /// Tells watchers which services or configs appeared or disappeared.
+    /// Appends one batch of the due fuzzy watch notifications to `out`. They tell clients which services or configs
+    /// matching their patterns exist, have appeared or have disappeared.
     pub(super) fn push_fuzzy_updates(&mut self, now: Now, out: &mut Vec<Output>) {
         if self.names.next_due().is_some_and(|due| due <= now.tick) {
             let rules = self.reader.access();

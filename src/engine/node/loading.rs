@@ -64,8 +64,9 @@ impl Node {
         }
     }
 
-    /// The next changes for the journal. `None` while this node loads, even if it is stopping: it has not replayed the journal
-    /// of its last run, so that must stay.
+    /// Takes the next batch of changed publications for the runtime to write to the journal. With `all` it begins again
+    /// with all publications. `None` while this node loads, even if it is stopping: it has not replayed the journal of
+    /// its last run, so that journal must stay.
     pub(super) fn journal_batch(&mut self, now: Now, all: bool) -> Option<JournalBatch> {
         let at = self.time(now);
         let is_loaded = self.loading.is_none();

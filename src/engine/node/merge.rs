@@ -32,16 +32,18 @@ impl Node {
         }
     }
 
-    /// Exception 6, before a lease has begun: whether the state says that a client has moved away from an owner that is
-    /// silent here. If the owner returns and still has the client, it restores the publication.
+    /// Whether a received state of the known version must be applied all the same, because it says that the client has
+    /// moved away from an owner that is silent here. If the owner returns and still has the client, it restores the
+    /// publication. This is exception 6 of the merge rule, for a publication whose lease has not begun.
     fn is_replaced_elsewhere(&self, state: &PublicationState) -> bool {
         state.is_replaced()
             && self.distro.end_cause(&state.id).is_none()
             && self.members.contact(state.owner).is_some_and(Contact::is_silent)
     }
 
-    /// Exception 3: whether a relayed state is of a publication whose tombstone this node has already forgotten. The
-    /// sign is that the state is far older than the owner's last matching digest, which did not include it.
+    /// Whether a relayed state must be ignored, because it would bring back a removed publication whose tombstone this
+    /// node has already forgotten (exception 3 of the merge rule). The sign is that the state is far older than the
+    /// owner's last matching digest, which did not include it.
     fn is_forgotten_removal(&mut self, now: Now, from: Incarnation, state: &PublicationState) -> bool {
         if state.owner == from || self.distro.version(&state.id).is_some() {
             return false;

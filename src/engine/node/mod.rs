@@ -436,7 +436,8 @@ impl Node {
         }
     }
 
-    /// Panics if an invariant is violated.
+    /// Panics if a part of the node, such as the push engine or Distro, contradicts itself or the registry. This is a
+    /// check for tests, and it reads all data.
     pub fn assert_invariants(&self) {
         self.registry.assert_invariants();
         self.push.assert_invariants(&self.registry);

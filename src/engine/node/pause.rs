@@ -126,7 +126,8 @@ impl Node {
         client.since < self.pause.resumed && !client.id.is_address() && !self.pause.stayed.contains(&number)
     }
 
-    /// The hold of a client that left during the last pause. Its lease runs from when the first clients may have left.
+    /// The lease for the publications of a client that may have moved to another node during the last long pause of
+    /// this node. It counts from when the first clients may have left, not from now, so it may already be over.
     pub(super) fn hold_after_pause(&self, client: ClientNo) -> ClientHold {
         let lease = self.distro.node_lease(self.registry.client(client).attributes());
         ClientHold {

@@ -16,7 +16,8 @@ impl Node {
         out.extend(probes.into_iter().map(|probe| Output::Probe(Box::new(probe))));
     }
 
-    /// Records the result of a probe, and changes the health of the instance after enough equal results.
+    /// Records the result of a probe (an active health check). After enough results in a row that contradict the
+    /// instance's health, changes the health and queues the new status for all members.
     pub(super) fn probed(&mut self, now: Now, probe: ProbeId, result: ProbeResult) {
         let cluster = self.members.cluster().clone();
         let change = self.probes.record_result(now.tick, probe, result, &self.registry, &cluster.address);
@@ -44,7 +45,8 @@ impl Node {
         self.outputs.push(Output::HealthChanged(Box::new(reported)));
     }
 
-    /// Applies the health statuses that came before their publication.
+    /// Applies the buffered health statuses of a publication that has just entered the registry. A starting node may
+    /// receive the results of health checks before the instances that they are about.
     pub(super) fn apply_early_statuses(&mut self, now: Now, service: ServiceNo, client: ClientNo) {
         let key = self.registry.service(service).key.clone();
         let id = self.registry.client(client).id.clone();

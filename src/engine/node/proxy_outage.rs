@@ -34,7 +34,8 @@ pub(super) struct Provider {
 }
 
 impl Provider {
-    /// Describes a client by its first instance. None if it publishes nothing.
+    /// Identifies the process behind a client's connection by its SDK, its address and its first instance, to tell
+    /// whether broken connections belong to different processes. `None` if the client is unknown or publishes nothing.
     pub(super) fn of(client: &ClientId, registry: &Registry) -> Option<Self> {
         let client = registry.client_no(client)?;
         let service = registry.next_published(client, None)?;
@@ -144,7 +145,8 @@ impl ProxyOutages {
         }
     }
 
-    /// When the wait for a second broken connection, or an outage, ends next.
+    /// When `pop_dead` must be called next: the earliest time at which the wait for more broken connections behind a
+    /// proxy ends, or an outage counts as over.
     pub(super) fn next_due(&self) -> Option<Tick> {
         self.0.next_due()
     }

@@ -123,7 +123,8 @@ impl Node {
     }
 
     /// The rank of a new registration, which decides what lists show if two clients publish the same address. It is the
-    /// time at which the client connected, raised above all known publications of these addresses.
+    /// rank that the client's publication already has, or else the time at which the client connected. It is raised
+    /// above other clients' known publications of these addresses, so that the client reads what it wrote.
     fn rank(&self, now: Now, id: &ClientId, service: &ServiceKey, content: &Published) -> SteadyTime {
         let client = self.registry.client_no(id);
         let connected = self.steady_time(client.map_or(now.tick, |client| self.registry.client(client).since));

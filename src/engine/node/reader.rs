@@ -61,6 +61,8 @@ impl ListSnapshot {
 }
 
 impl Reader {
+    /// A reader of the registry's `views`, with default switches and without namespaces, users or configs. It refuses
+    /// no reads until `set_refusal` is called.
     pub(super) fn new(views: Arc<Views>, clock: SharedClock, limits: ConfigLimits) -> Self {
         Self {
             views,
@@ -234,7 +236,8 @@ impl Reader {
         Ok(ListSnapshot { service, selection, stamp })
     }
 
-    /// Encodes a snapshot, or takes the encoding from the cache. Fails if it is longer than `max_bytes`.
+    /// Encodes the instance list of a snapshot for a client, or takes the encoding from the cache, and adds the
+    /// snapshot's timestamp. An unknown service gives an empty list. Fails if the list is longer than `max_bytes`.
     pub fn list(&self, now: Tick, snapshot: &ListSnapshot, max_bytes: usize) -> Result<EncodedList, NodeError> {
         let ListSnapshot { service, selection, stamp } = snapshot;
         let encoded = match service {

@@ -94,7 +94,7 @@ impl Node {
     }
 
     /// Removes the ownerless publications that share an address with `ended`, and that its client made over earlier
-    /// connections. Otherwise their instances would reappear in lists.
+    /// connections. Otherwise their instances would reappear in lists. The removals are also scheduled for all members.
     pub(super) fn end_predecessors(&mut self, now: Now, service: ServiceNo, ended: &Publisher) {
         for id in self.distro.end_replaced(now.tick, service, ended, &self.registry, &mut self.members) {
             self.remove_replica(now, &id, Cause::Replaced);

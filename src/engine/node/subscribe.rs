@@ -66,7 +66,9 @@ impl Node {
         });
     }
 
-    /// One batch of the subscribers that have not acknowledged a revision later than `before`. A drain waits for them.
+    /// Finds the subscribers of a service that have not acknowledged a revision later than `before`, because a drain
+    /// waits for them. Checks one batch, beginning behind the subscriber `after`, and replies with the cursor for the
+    /// next batch. UDP subscribers are left out.
     pub(super) fn unacked(&self, service: &ServiceKey, before: HybridTime, after: Option<ClientNo>) -> Reply {
         let Some(service) = self.registry.find(service) else { return Reply::Unacked(Vec::new(), None) };
         let (late, next) = self.push.unacked(service, before, after);

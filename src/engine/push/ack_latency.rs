@@ -39,12 +39,13 @@ struct UnackedService {
 #[derive(Debug, Default)]
 pub(super) struct UnackedServices {
     all: BTreeMap<ServiceNo, UnackedService>,
-    /// For the flight recorder.
+    /// The `Pushed` and `Acknowledged` events that wait to be passed to the flight recorder.
     pub(super) events: Vec<(ServiceNo, EventKind)>,
 }
 
 impl UnackedServices {
-    /// Starts tracking the acks for a push of `revision` to all subscribers.
+    /// Starts tracking the acks for a push of `revision` to all subscribers, so that the flight recorder can tell when
+    /// all have it. If an earlier push is still tracked, its measurement goes on with the new revision.
     pub(super) fn begin(&mut self, service: ServiceNo, revision: HybridTime) {
         let late = self.all.entry(service).or_default();
         if late.revision.is_none() {
@@ -69,7 +70,8 @@ impl UnackedServices {
         self.finish(service);
     }
 
-    /// Sets the receipt of a subscriber, and finishes the measurement if no ack is outstanding any more.
+    /// Records whether a subscriber's ack for the newest list of a service is awaited, confirmed or missed. When no ack
+    /// is outstanding and the fan-out is over, the flight recorder gets the `Acknowledged` event.
     pub(super) fn note(&mut self, service: ServiceNo, client: ClientNo, receipt: Receipt) {
         let late = self.all.entry(service).or_default();
         late.awaited += usize::from(receipt == Receipt::Awaited);

@@ -77,7 +77,8 @@ impl EncodeTask {
         Self(Box::new(EncodedPushes { source, burst, recipients, subscribers, lists: Vec::new() }))
     }
 
-    /// How many instances the service has. The work grows with them.
+    /// How many instances the service has. Encoding takes longer with more instances, so the runtime uses this number
+    /// to move large tasks to a blocking thread.
     pub fn instances(&self) -> usize {
         self.0.source.view.instances
     }

@@ -35,7 +35,8 @@ pub(super) struct FanOut {
 }
 
 impl PushEngine {
-    /// Whether a push to all subscribers is still to begin.
+    /// Whether a push of the topic to all subscribers is planned and has not begun. A fan-out in progress does not
+    /// count. If one is planned, a separate push to a single subscriber is unnecessary.
     pub(super) fn is_fan_out_scheduled(&self, topic: Topic) -> bool {
         match self.fan_outs.get(&topic) {
             Some(fan_out) => fan_out.later.is_some(),

@@ -153,7 +153,8 @@ impl FuzzyWatches {
         }
     }
 
-    /// Logs that a name appeared or disappeared. `name` is called only if there are watchers.
+    /// Adds the name of a service or config that appeared or disappeared to the name log, so that the next poll
+    /// notifies the clients whose patterns match. Without any fuzzy watch it does nothing, and does not call `name`.
     pub(crate) fn changed(&mut self, name: impl FnOnce() -> WatchedName) {
         if !self.watches.is_empty() {
             self.log.add(name());
@@ -170,7 +171,8 @@ impl FuzzyWatches {
         }
     }
 
-    /// When [`FuzzyWatches::poll`] has something to do.
+    /// When [`FuzzyWatches::poll`] must run next: at once if changed names have not been matched against all patterns,
+    /// and otherwise when a client's next notification or ack timeout is due.
     pub(crate) fn next_due(&self) -> Option<Tick> {
         if self.woken < self.log.last() { Some(Tick(0)) } else { self.due.next_due() }
     }

@@ -39,7 +39,8 @@ pub enum PushContent {
 const NAME_BYTES: usize = 128;
 
 impl Push {
-    /// The list as it is encoded for the subscriber. None for other content.
+    /// The instance list of this push, with its service and clusters, as the Nacos `ServiceInfo` that the subscriber
+    /// gets. `None` for a config or fuzzy watch notification.
     pub fn info(&self) -> Option<ServiceInfo<'_>> {
         let PushContent::List { service, clusters, list } = &self.content else { return None };
         Some(ServiceInfo { service, clusters, list })

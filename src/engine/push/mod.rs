@@ -139,7 +139,8 @@ impl PushEngine {
         self.scheduled.len()
     }
 
-    /// When [`PushEngine::poll`] has something to do.
+    /// When [`PushEngine::poll`] must run next, for a scheduled push, an ack timeout or a refresh. Scheduled pushes do
+    /// not count while pushes are disabled or too many encode tasks are outstanding.
     pub(crate) fn next_due(&self) -> Option<Tick> {
         let scheduled = self.scheduled.next_due().filter(|_| self.may_push());
         [scheduled, self.flights.next_due(), self.refreshes.next_due()].into_iter().flatten().min()
@@ -294,7 +295,8 @@ impl PushEngine {
         PushNo(self.last_number)
     }
 
-    /// The subscriber that a UDP push without an ack was sent to.
+    /// The client to which the UDP push `number` was sent. A UDP ack contains only that number. `None` if no such push
+    /// waits for an ack.
     pub(crate) fn udp_subscriber(&self, number: PushNo) -> Option<ClientNo> {
         self.udp_flights.get(&number).copied()
     }

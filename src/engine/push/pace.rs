@@ -19,6 +19,8 @@ pub(super) struct Burst {
 }
 
 impl Burst {
+    /// Adds the changes of `later` to this burst, so that one push covers both. Keeps the time of the earliest change
+    /// and of the latest.
     pub(super) fn merge(&mut self, later: Self) {
         self.first = self.first.min(later.first);
         self.last = self.last.max(later.last);
@@ -30,7 +32,8 @@ impl Burst {
         Self { first: now, last: now, changes: 1 }
     }
 
-    /// Adds these changes to those that wait.
+    /// Merges this burst into the `waiting` one, so that a later push covers both. If none waits, this burst becomes
+    /// the waiting one.
     pub(super) fn add_to(self, waiting: &mut Option<Self>) {
         match waiting {
             Some(waiting) => waiting.merge(self),

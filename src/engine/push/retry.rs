@@ -39,6 +39,8 @@ pub(super) struct Delivery {
 }
 
 impl Delivery {
+    /// The state of a new subscription that has not got any push yet. `retry` decides how its failed pushes are
+    /// repeated.
     pub(super) fn new(retry: Retry) -> Self {
         let has = HybridTime::default();
         Self { in_flight: None, pending: None, stamp: 0, last: None, seen: None, has, retry }
@@ -95,6 +97,7 @@ impl Retry {
     /// Clients that watch names ask again every few minutes, too.
     pub(super) const NAMES: Self = Self::CONFIG;
 
+    /// Whether the subscriber gets its pushes over UDP instead of a gRPC stream.
     pub(super) fn is_udp(&self) -> bool {
         matches!(self, Self::Udp { .. })
     }

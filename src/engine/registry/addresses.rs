@@ -71,8 +71,9 @@ impl ServiceView {
         }
     }
 
-    /// All instances with an address, with their publishers. Of those that one batch repeats, all but the last may be
-    /// left out.
+    /// The published instances at an address, each with its publisher, without overrides. Several clients may publish
+    /// one address, and unused standby sites are included. If a batch repeats the address, all but its last instance
+    /// may be left out.
     pub(super) fn at<'a>(
         &'a self,
         address: InstanceAddress<'a>,
@@ -110,8 +111,9 @@ impl ServiceView {
 }
 
 impl Registry {
-    /// The publications of other clients than `client` that share an address with one of `instances`. Checks at most
-    /// [`limits::OVERLAPPING`] for each address, to bound the work.
+    /// The publications of clients other than `client` that share an address with one of `instances`. They are often of
+    /// the same application, before or after it reconnected. Checks at most [`limits::OVERLAPPING`] for each address,
+    /// to bound the work.
     pub(crate) fn overlapping(
         &self,
         service: ServiceNo,

@@ -26,7 +26,8 @@ pub enum CaseInsensitiveMatch {
 }
 
 impl Views {
-    /// Finds a service that lists show, by its group and name in any case.
+    /// Finds a listed service for a DNS query, ignoring the ASCII case of its group and name. The namespace must match
+    /// exactly. The result also says whether a second service matches or, if none does, whether the group exists.
     pub(crate) fn find_in_any_case(&self, namespace: &str, group: &str, name: &str) -> CaseInsensitiveMatch {
         let index = self.index.read();
         let groups = || index.directory.groups(namespace).into_iter().flat_map(|groups| spellings(groups, group));
@@ -43,8 +44,8 @@ impl Views {
     }
 }
 
-/// The entries whose key is `key` in any case, in byte order. It gives up after [`SCAN_BATCH`] other keys, because the
-/// index is locked meanwhile.
+/// The entries whose key equals `key` if ASCII case is ignored, in byte order. The search gives up after [`SCAN_BATCH`]
+/// other keys, because the index is locked meanwhile.
 fn spellings<'a, V>(
     entries: &'a BTreeMap<CompactString, V>,
     key: &'a str,

@@ -65,7 +65,7 @@ impl Client {
         self.attributes.as_deref().unwrap_or(&EMPTY)
     }
 
-    /// Whether it subscribes to services.
+    /// Whether the client subscribes to at least one service. Listening to configs does not count.
     pub(super) fn is_subscriber(&self) -> bool {
         !self.lock().subscribes.is_empty()
     }
@@ -122,7 +122,8 @@ impl Registry {
         client.ok_or_else(|| RegistryError::ClientGone(id.clone()))
     }
 
-    /// Removes a client if it neither publishes nor subscribes.
+    /// Removes a client if it neither publishes nor subscribes. Clients that are known by their address need this,
+    /// because they have no connection whose end would remove them.
     pub(crate) fn disconnect_idle(&mut self, client: ClientNo) {
         let client = self.shared_client(client);
         let activity = client.lock();

@@ -74,7 +74,8 @@ impl Registry {
         Ok(())
     }
 
-    /// The number of a config. One without listeners gets a new number.
+    /// The number of a config in the table of configs with listeners. A config that is not there yet is added, with a
+    /// listener count of 0 that the caller must raise.
     fn find_or_add_config(&mut self, key: &ConfigKey) -> ConfigNo {
         self.listened_to.get(key).copied().unwrap_or_else(|| {
             let key = Arc::new(key.clone());

@@ -63,7 +63,8 @@ impl Directory {
         groups.and_then(|groups| groups.get(&group.group)).map_or(0, |group| group.listed)
     }
 
-    /// All services after `key`, which need not exist, by namespace, group and name.
+    /// All services, listed or not, that sort after `key` by namespace, group and name. A scan uses this to continue
+    /// after its last service, which need not exist any more.
     pub(super) fn behind<'a>(&'a self, key: &'a ServiceKey) -> impl Iterator<Item = &'a Arc<Service>> + 'a {
         let namespaces = self.namespaces.range::<str, _>((Included(&*key.namespace), Unbounded));
         namespaces.flat_map(move |(namespace, groups)| {

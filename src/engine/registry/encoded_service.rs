@@ -76,12 +76,14 @@ struct HostTotals {
 impl HostTotals {
     const ENTRY_BYTES: usize = size_of::<HostEntry>() + size_of::<EncodedHost>();
 
+    /// Adds the hash, the health and the memory of a host that enters the list to the totals.
     fn add(&mut self, (_, host): &HostEntry) {
         self.hash = self.hash.wrapping_add(host.hash);
         self.unhealthy += usize::from(!host.healthy);
         self.bytes += Self::ENTRY_BYTES + host.labels.bytes();
     }
 
+    /// Subtracts the hash, the health and the memory of a host that leaves the list from the totals.
     fn subtract(&mut self, (_, host): &HostEntry) {
         self.hash = self.hash.wrapping_sub(host.hash);
         self.unhealthy -= usize::from(!host.healthy);
@@ -147,7 +149,7 @@ pub(super) struct EncodedService {
 }
 
 impl EncodedService {
-    /// About the memory that it takes.
+    /// The approximate memory of the JSON and of the host entries, which counts against the cache budget.
     pub(super) fn bytes(&self) -> usize {
         self.json.len() + self.totals.bytes
     }
@@ -275,8 +277,9 @@ impl EncodedService {
     }
 }
 
-/// The sorted addresses of the instances that changed between two changes of a service. `None` if the whole service
-/// must be encoded again.
+/// The sorted addresses of the instances of a service that changed after change `first`, up to its change `last`.
+/// `None` if the whole service must be encoded again, for example because its settings changed or the history no longer
+/// goes back that far.
 fn changed_between(views: &Views, first: u64, last: u64) -> Option<Vec<Address>> {
     let mut addresses = Vec::new();
     let changes = views.history.lock().of_service(first, last)?;

@@ -58,7 +58,7 @@ impl Encodings {
         }
     }
 
-    /// Removes entries that nobody read lately.
+    /// Frees the cache entries that nobody has read for `limits::ENCODING_IDLE_MILLIS`.
     pub(super) fn expire(&self, now: Tick) {
         let entries = self.services.lock().len();
         for _ in 0..entries {
@@ -138,7 +138,8 @@ impl CacheEntry {
         self.lists.iter().filter_map(|(_, list)| list.as_ref().ok())
     }
 
-    /// About the memory that it takes.
+    /// The approximate memory of the entry, which counts against the cache budget. A buffer that several lists share is
+    /// counted once.
     fn bytes(&self) -> usize {
         let is_first = |(place, list): &(usize, &EncodedHosts)| {
             self.made().take(*place).all(|earlier| earlier.fingerprint != list.fingerprint)
@@ -210,7 +211,8 @@ impl Views {
         list
     }
 
-    /// Panics if what is kept of a service differs from the service, or is not counted.
+    /// Panics if the cached encoding of the service's current revision differs from a fresh encoding, or if its memory
+    /// is not charged correctly.
     pub(super) fn assert_encoding_invariants(&self, service: &Service) {
         let view = service.view();
         let cached = service.cached.lock();

@@ -35,7 +35,8 @@ pub(super) enum ServedSites {
 }
 
 impl ServedSites {
-    /// Whether operators and watchers see what a client publishes. They always see the own site.
+    /// Whether operators and watchers see what a client publishes. They always see the own site, and a linked site only
+    /// while callers get its instances.
     pub(super) fn shows(&self, client: &ClientId) -> bool {
         client.site().is_none_or(|site| *self == Self::All || self.standby_site() == Some(site))
     }
@@ -63,6 +64,7 @@ impl ServiceView {
     }
 
     /// Whether callers that ask for these clusters get instances of an origin, and would have none to call without it.
+    /// Such callers block the end of a migration or of a site link.
     pub fn depends_on(&self, origin: &str, clusters: &ClusterFilter) -> bool {
         if self.imports == 0 {
             return false;

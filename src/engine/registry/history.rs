@@ -41,8 +41,8 @@ impl FromStr for StateHash {
 }
 
 impl StateHash {
-    /// XORs the hash with `mask`, so that a watcher can resume from the result only with the same mask. Masking twice
-    /// gives the original hash.
+    /// XORs the hash with `mask`. Masking twice gives the original hash. Watches use a fingerprint of the user's
+    /// permissions as the mask, so that a watcher cannot resume after its permissions have changed.
     pub fn masked(self, mask: u64) -> Self {
         Self(self.0 ^ mask)
     }
@@ -137,7 +137,8 @@ impl ChangeHistory {
         }
     }
 
-    /// The last change after which all services had this hash. None if that was too long ago, or never here.
+    /// The number of the last change after which all services had this hash, so that a watcher can resume there. `None`
+    /// if that was too long ago, or if this node was never in that state.
     pub(super) fn find(&self, hash: StateHash) -> Option<u64> {
         let back = self.entries.iter().rev().position(|entry| entry.all == hash);
         let back = back.or_else(|| (hash == self.first_hash).then_some(self.entries.len()))?;
@@ -235,7 +236,8 @@ fn hash_publisher(service: &ServiceKey, publisher: Option<&Publisher>) -> u64 {
 }
 
 impl ServiceView {
-    /// What changed for watchers when a client publishes `now` instead of `before`. To be called afterwards.
+    /// The history entries for a client that publishes `now` instead of `before`: one for each affected address,
+    /// `Everything` if there are too many, or `Hidden` if watchers see no difference. Call it after updating the view.
     pub(super) fn compare(&self, before: &[Instance], now: &[Instance]) -> Vec<ServiceDelta> {
         let mut changes = Vec::new();
         for place in 0..before.len().max(now.len()) {

@@ -229,7 +229,8 @@ impl Registry {
         self.services[service.slot()].clone().with_view()
     }
 
-    /// The number of a service, unless it was removed.
+    /// The number of a service that the caller obtained earlier. `None` if the service was removed meanwhile, even if
+    /// another service has its name or its number now.
     pub(crate) fn number_of(&self, service: &Arc<Service>) -> Option<ServiceNo> {
         self.services.get(service.number.slot()).filter(|known| Arc::ptr_eq(known, service)).map(|_| service.number)
     }
@@ -287,7 +288,7 @@ impl Registry {
         publisher.is_some_and(|publisher| publisher.publication.beating && !publisher.instances().is_empty())
     }
 
-    /// What a client publishes for a service.
+    /// A client's publication for a service. `None` if the client publishes nothing for it.
     pub(crate) fn publisher(&self, service: ServiceNo, client: ClientNo) -> Option<SharedPublisher> {
         self.service(service).lock().publications.get(&client).cloned()
     }
@@ -298,7 +299,7 @@ impl Registry {
         self.client(client).lock().publishes.after(after).next()
     }
 
-    /// How many subscribers a topic has.
+    /// The number of clients that subscribe to a service, or listen to a config over gRPC.
     pub(crate) fn count_subscribers(&self, topic: Topic) -> usize {
         match topic {
             Topic::Service(service) => self.service(service).lock().subscribers.len(),
@@ -322,7 +323,8 @@ impl Registry {
         self.service(service).lock().next_stamp(above, clock)
     }
 
-    /// When [`Registry::expire`] has something to do.
+    /// When [`Registry::expire`] must be called next. `Tick(0)`, which means at once, while disconnected clients wait
+    /// for cleanup. `None` if no work is scheduled.
     pub(crate) fn next_due(&self) -> Option<Tick> {
         let leaving = (!self.leaving.is_empty() || !self.leaving_providers.is_empty()).then_some(Tick(0));
         [leaving, self.empty.next_due(), self.failover.due.next_due()].into_iter().flatten().min()

@@ -13,7 +13,8 @@ use roster_model::{
 use crate::registry::{ClientNo, Publisher, Registry, ServiceNo, SharedPublisher, address};
 
 impl Registry {
-    /// A client's publication for a service, but only if one of its instances has an override or a drain.
+    /// A client's publication for a service, but only if one of its instances has an override or a drain. The node
+    /// takes it before a write, so that it can afterwards end the overrides of the instances that the write removed.
     pub(crate) fn overridden(&self, service: &ServiceKey, client: &ClientId) -> Option<SharedPublisher> {
         if self.recorded.is_empty() {
             return None;

@@ -93,8 +93,9 @@ impl Registry {
         self.find(key).filter(|number| self.service(*number).lock().listed)
     }
 
-    /// Scans one batch of services after `after` for expired settings. Returns their keys, and the service to continue
-    /// from, which is `None` at the end.
+    /// Scans one batch of services after `after` for expired settings: those of instances and services that have been
+    /// gone for a while. Removes nothing, because that must go through Raft. Returns their keys, and the service to
+    /// continue from, which is `None` once a batch is empty.
     pub(crate) fn find_expired(&self, now: Tick, after: Option<ServiceNo>) -> (Vec<CommittedKey>, Option<ServiceNo>) {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
         let mut keys = Vec::new();

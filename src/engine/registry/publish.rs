@@ -138,9 +138,11 @@ impl Registry {
         }
     }
 
-    /// Sets the health of all instances that a client publishes for a service, if there are any.
+    /// Sets the health of all instances that a client publishes for a service, after its heartbeats stopped or came
+    /// back. Does nothing if they already have this health.
     ///
-    /// Keeps the order of publications: a heartbeat brings no newer content, so it hides no other instance.
+    /// The publication keeps its registration time and rank: a heartbeat brings no newer content, so it must not hide
+    /// another client's instance at the same address.
     pub(crate) fn set_healthy(&mut self, number: ServiceNo, client: ClientNo, healthy: bool) {
         let differs = |before: &SharedPublisher| before.instances().iter().any(|instance| instance.healthy != healthy);
         let Some(mut now) = self.publisher(number, client).filter(differs).map(SharedPublisher::unwrap_or_clone) else {

@@ -77,7 +77,7 @@ impl ServiceRecord {
         self.clusters.is_empty() && self.overrides.is_empty() && self.metadata == ServiceMetadata::default()
     }
 
-    /// The hash of one setting. Zero if it is not set.
+    /// What the setting `key` adds to the state hash of the service. Zero if it is not set.
     pub(super) fn hash(&self, key: &CommittedKey) -> u64 {
         let encoded = match key {
             CommittedKey::Service(_) if self.metadata != ServiceMetadata::default() => Some(encode(&self.metadata)),
@@ -170,7 +170,7 @@ impl ServiceView {
     }
 
     /// Whether an address has a drain mark or an override that disables it, whether or not an instance is registered
-    /// there now.
+    /// there now. The loss tracker counts the end of such an instance as orderly.
     pub fn is_withdrawn(&self, address: &Address) -> bool {
         let set = self.record.as_ref().and_then(|record| record.overrides.get(address));
         set.is_some_and(|set| {

@@ -32,6 +32,7 @@ impl RequiredLabels {
         Self(pairs.unwrap_or_default())
     }
 
+    /// The approximate heap memory of the labels, for the budget of the cache of encoded lists.
     pub(super) fn bytes(&self) -> usize {
         self.0.iter().map(|pair| size_of_val(pair) + pair.0.len() + pair.1.len()).sum()
     }

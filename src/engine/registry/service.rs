@@ -143,7 +143,7 @@ impl Service {
         self.lock().clone()
     }
 
-    /// The service with its current view.
+    /// Pairs the service with an immutable snapshot of its current state.
     pub(crate) fn with_view(self: Arc<Self>) -> (Arc<Self>, ServiceView) {
         let view = self.view();
         (self, view)
@@ -192,7 +192,7 @@ pub struct ServiceView {
 }
 
 impl ServiceView {
-    /// A service that nobody publishes.
+    /// The view of an unlisted, ephemeral service without publishers, subscribers or settings.
     pub fn empty() -> Self {
         // Its list has the same stamp as that of a service that does not exist.
         Self { ephemeral: true, is_stamped: true, ..Self::default() }

@@ -57,7 +57,8 @@ impl Trace {
         }
     }
 
-    /// Notes an event of a service, or of its instance at an address.
+    /// Records for the flight recorder an event of a service, or of its instance at `address`. Does nothing while
+    /// tracing is off, and counts the event as lost if the trace is full.
     pub(super) fn event(&mut self, at: HybridTime, key: &Arc<ServiceKey>, address: Option<Address>, kind: EventKind) {
         self.add(at, key, 0, TraceKind::Described(Box::new((address, kind))));
     }
@@ -107,13 +108,13 @@ impl Registry {
         &self.trace.cause
     }
 
-    /// Whether anything happened since the last call of [`Registry::take_trace`].
+    /// Whether events wait for the flight recorder to fetch them with [`Registry::take_trace`].
     pub(crate) fn has_trace(&self) -> bool {
         !self.trace.entries.is_empty()
     }
 
-    /// Puts what happened since the last call into `entries`, which must be empty. Returns how many entries were lost
-    /// since then.
+    /// Moves the events that were collected for the flight recorder into `entries`, which must be empty. Returns how
+    /// many were lost since the last call because the trace was full.
     pub(crate) fn take_trace(&mut self, entries: &mut Vec<TraceEntry>) -> u64 {
         debug_assert!(entries.is_empty(), "whoever takes the trace has used the last one");
         std::mem::swap(&mut self.trace.entries, entries);
@@ -134,7 +135,7 @@ impl Registry {
         self.trace.add(at, &self.services[service.slot()].key, weight, TraceKind::Held { publisher, lease, cause });
     }
 
-    /// Notes that the list of a service was pushed or acknowledged.
+    /// Records for the flight recorder that the list of a service was pushed or acknowledged.
     pub(crate) fn trace_push(&mut self, service: ServiceNo, event: EventKind) {
         let at = self.next_revision();
         self.trace.event(at, &self.services[service.slot()].key, None, event);

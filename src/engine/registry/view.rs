@@ -72,8 +72,8 @@ impl ServiceView {
         newest.map(|(publisher, instance)| (&publisher.client.id, self.shown(publisher, instance)))
     }
 
-    /// The healthy instances as their clients publish them, each with the time of its registration. Disabled ones are
-    /// among them, and those of other sites are not.
+    /// The instances that are healthy by heartbeats and probes, one for each address, each with the time of its
+    /// registration. Overrides are not applied. Disabled instances are included, and those of linked sites are not.
     pub fn healthy(&self) -> impl Iterator<Item = (&Instance, HybridTime)> {
         let healthy = self.newest().into_values().filter(|(publisher, instance)| {
             publisher.client.id.site().is_none() && self.is_healthy(publisher, instance)
@@ -120,7 +120,8 @@ impl ServiceView {
             .max_by_key(|(publisher, _)| publisher.order())
     }
 
-    /// Who publishes the visible instance at an address.
+    /// The client and publication whose instance readers see at an address. If several clients publish the address, it
+    /// is the one with the highest precedence. Unused standby sites do not count.
     pub fn publisher_at<'a>(&'a self, address: &'a Address) -> Option<&'a Publisher> {
         self.newest_at(address).map(|(publisher, _)| publisher)
     }

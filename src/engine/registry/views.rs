@@ -52,6 +52,7 @@ pub(super) struct ViewIndex {
 }
 
 impl ViewIndex {
+    /// The service with this number, or `None` if it was removed. Panics for a number that was never in use.
     pub(super) fn service(&self, number: ServiceNo) -> Option<&Arc<Service>> {
         self.services[number.slot()].as_ref()
     }
@@ -91,7 +92,7 @@ impl ViewIndex {
     }
 }
 
-/// At most `limit` clients whose ids follow that of `last`, in order. `None` starts at the first.
+/// At most `limit` clients whose ids follow that of `last`, sorted by id. `None` starts at the first.
 fn clients_after(all: &BTreeMap<ClientId, Arc<Client>>, last: Option<&Arc<Client>>, limit: usize) -> Vec<Arc<Client>> {
     let start = last.map_or(Bound::Unbounded, |last| Bound::Excluded(&last.id));
     all.range((start, Bound::Unbounded)).take(limit).map(|(_, client)| client.clone()).collect()
@@ -193,12 +194,14 @@ impl Views {
         some.into_iter().filter(|service| !service.lock().subscribers.is_empty()).collect()
     }
 
-    /// Services with this name in any group and namespace. Looks at `SCAN_BATCH` groups at most.
+    /// The services with this name in any group and namespace, so that `roster doctor` can tell where a missing service
+    /// is registered instead. Searches at most `SCAN_BATCH` groups.
     pub fn namesakes(&self, name: &str) -> impl Iterator<Item = Arc<Service>> {
         self.index.read().directory.named(name, SCAN_BATCH).cloned().collect::<Vec<_>>().into_iter()
     }
 
-    /// The names of published services that match a pattern, in order.
+    /// The names of the services that have a publisher and match the pattern of a fuzzy watch, sorted by group and
+    /// name.
     pub fn matching(&self, pattern: &NamePattern) -> impl Iterator<Item = WatchedName> {
         let group = pattern.group().unwrap_or_default();
         let first = ServiceKey { namespace: pattern.namespace.clone(), group: group.into(), ..ServiceKey::default() };
@@ -257,14 +260,15 @@ impl Views {
     }
 
     /// Whether the instance imported from `origin` at an address equals `wanted`. For `None`, whether no instance is
-    /// imported there.
+    /// imported there. An importer uses this to find where the registry differs from the origin.
     pub(crate) fn is_imported(&self, origin: &str, key: &ServiceKey, at: &Address, wanted: Option<&Instance>) -> bool {
         let Some(service) = self.find(key) else { return wanted.is_none() };
         let view = service.lock();
         view.at(at.parts()).find_map(|(by, found)| (by.client.id.origin() == Some(origin)).then_some(found)) == wanted
     }
 
-    /// For how many services a client publishes.
+    /// The number of services for which a client publishes, or 0 for an unknown client. Load shedding uses it to decide
+    /// whether to refuse a registration.
     pub fn count_publications(&self, id: &ClientId) -> usize {
         let client = self.index.read().clients.get(id).cloned();
         client.map_or(0, |client| client.lock().publishes.len())
@@ -288,13 +292,13 @@ impl Views {
         Some(ClientDetail { attributes: client.attributes().clone(), updated, publishes, subscribes })
     }
 
-    /// The services that a client publishes, in order.
+    /// The services that a client publishes, sorted by name.
     pub fn published_by(&self, client: &Client) -> Vec<Arc<Service>> {
         let numbers = client.lock().publishes.clone();
         self.numbered(&numbers)
     }
 
-    /// The services that a client subscribes to, in order.
+    /// The services that a client subscribes to, sorted by name.
     pub fn subscribed_by(&self, client: &Client) -> Vec<Arc<Service>> {
         let numbers = client.lock().subscribes.clone();
         self.numbered(&numbers)
@@ -317,7 +321,8 @@ impl Views {
         self.index.read().directory.namespaces().take(SCAN_BATCH).cloned().collect()
     }
 
-    /// Removes encoded lists that nobody read lately.
+    /// Frees the cached encoded lists of services that nobody has read for `limits::ENCODING_IDLE_MILLIS`. Call it
+    /// periodically.
     pub fn forget_unread(&self, now: Tick) {
         self.encodings.expire(now);
     }

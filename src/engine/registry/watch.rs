@@ -93,7 +93,7 @@ pub struct Watcher {
 }
 
 impl NamePart {
-    /// Reads a name. If it ends with `*`, it stands for all that begin like it.
+    /// Parses a namespace, group or service name of a watch: a prefix if it ends with `*`, and an exact name otherwise.
     pub(crate) fn parse(text: &str) -> Self {
         text.strip_suffix('*').map_or_else(|| Self::Is(text.into()), |start| Self::Begins(start.into()))
     }
@@ -177,7 +177,8 @@ impl Watcher {
         Self { scope, cursor: WatchCursor::Start, ahead: 0, sees_standby_sites: false }
     }
 
-    /// A new watcher of all services that also receives the changes at standby sites that are not in use.
+    /// A new watcher of all services that also receives the changes at standby sites that are not in use. An importer
+    /// needs it to keep the instances of a linked site up to date while they are hidden from callers.
     pub(crate) fn with_standby_sites() -> Self {
         Self { sees_standby_sites: true, ..Self::new(WatchScope::everything()) }
     }
@@ -192,7 +193,8 @@ impl Watcher {
         Self { scope, cursor: cursor.unwrap_or(WatchCursor::Start), ahead: 0, sees_standby_sites: false }
     }
 
-    /// A watcher that hears only of what changes from now on.
+    /// A watcher that receives only the changes in `scope` from now on, without the initial listing of existing
+    /// services.
     pub fn from_now(scope: WatchScope, views: &Views) -> Self {
         let cursor = match scope.one() {
             Some(key) => WatchCursor::One(views.listed(&key).map(|(_, view)| view.last_change)),

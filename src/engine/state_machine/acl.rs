@@ -17,7 +17,8 @@ impl Edit<'_> {
         }
     }
 
-    /// Checks and applies a change of users, roles, permissions or token keys.
+    /// Checks and applies a change of users, roles, permissions or token keys. Fails without changing anything if, for
+    /// example, a user is unknown, a name is taken, a limit is reached, or no admin would be left.
     fn try_access(&mut self, operation: AccessOperation) -> Result<(), AccessError> {
         match operation {
             AccessOperation::CreateUser(user) => self.create_user(user)?,
@@ -147,6 +148,7 @@ impl Edit<'_> {
         })
     }
 
+    /// The names of the users that have a role.
     fn users_with(&self, role: &str) -> impl Iterator<Item = &CompactString> {
         self.members().filter(move |member| member.role == role).map(|member| &member.user)
     }

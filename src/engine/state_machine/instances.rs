@@ -17,6 +17,7 @@ impl StoredInstance {
         Self(Arc::new((Instance { ip: ip.into(), port, ..Instance::default() }, 0)))
     }
 
+    /// A copy of this instance as the committed value of `service`.
     fn value(&self, service: &ServiceKey) -> CommittedValue {
         CommittedValue::Instance { service: service.clone(), instance: Box::new(self.0.0.clone()) }
     }
@@ -52,14 +53,17 @@ pub(super) struct PersistentInstances {
 }
 
 impl PersistentInstances {
+    /// Whether a service has at least one persistent instance.
     pub(super) fn has_service(&self, service: &ServiceKey) -> bool {
         self.services.contains_key(service)
     }
 
+    /// A copy of the persistent instance of a service at this IP and port, whatever its cluster is.
     pub(super) fn get(&self, service: &ServiceKey, ip: &str, port: u16) -> Option<CommittedValue> {
         Some(self.services.get(service)?.get(&StoredInstance::at(ip, port))?.value(service))
     }
 
+    /// Copies of all persistent instances, sorted by service, IP and port.
     pub(super) fn values(&self) -> impl Iterator<Item = CommittedValue> {
         self.services.iter().flat_map(|(service, all)| all.iter().map(|one| one.value(service)))
     }

@@ -19,7 +19,8 @@ impl State {
         if let CommittedValue::Copied(_, digest) = found { Some(digest) } else { None }
     }
 
-    /// The keys of all values that a migration has copied, in order, from `first` on.
+    /// The sorted keys of the values that a migration from Nacos tracks as copied. Begins at `first`, or at the
+    /// smallest key for `None`.
     pub fn copied_keys(&self, first: Option<CommittedKey>) -> impl Iterator<Item = &CommittedKey> {
         let first = first.unwrap_or_else(|| CommittedKey::Service(ServiceKey::default()));
         let all = self.keys_like(CommittedKey::Copied(Box::new(first)));

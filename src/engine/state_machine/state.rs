@@ -81,12 +81,13 @@ impl State {
         self.values.len() + self.instances.count
     }
 
-    /// The changes that make an empty registry equal to this state, by key.
+    /// One `Put` for each committed value, sorted by key. A starting node applies them to fill its empty registry with
+    /// this state.
     pub fn changes(&self) -> impl Iterator<Item = CommittedChange> + '_ {
         self.all_values().map(CommittedChange::Put)
     }
 
-    /// All values, by key.
+    /// Decoded copies of all committed values, including persistent instances, sorted by key.
     pub fn all_values(&self) -> impl Iterator<Item = CommittedValue> {
         let first = CommittedKey::Instance(ServiceKey::default(), "".into(), 0);
         let before = self.values.range(..first.clone());
@@ -121,7 +122,8 @@ impl State {
         Ok(())
     }
 
-    /// How `newer` differs: the changes that make this state equal to it.
+    /// The changes that turn this state into `newer`, removals first. They update the registry when the whole state is
+    /// replaced at once, as by a snapshot. Reads all values of both states.
     pub fn differences(&self, newer: &Self) -> Vec<CommittedChange> {
         let gone = self.all_values().map(|value| value.key()).filter(|key| newer.get(key).is_none());
         let news =
@@ -130,8 +132,9 @@ impl State {
         gone.map(CommittedChange::Gone).chain(news.map(CommittedChange::Put)).collect()
     }
 
-    /// The keys from `first` on that are of the same kind, and of the same service if they belong to one. Not for
-    /// instances.
+    /// The sorted stored keys from `first` on that are of the same kind as `first`, and of the same service if it
+    /// belongs to one. Pass the smallest key of a kind to list, for example, all users. Never finds persistent
+    /// instances, which are stored apart.
     pub(super) fn keys_like(&self, first: CommittedKey) -> impl Iterator<Item = &CommittedKey> {
         let keys = self.values.range(first.clone()..).map(|(key, _)| &**key);
         keys.take_while(move |key| discriminant(*key) == discriminant(&first) && key.service() == first.service())

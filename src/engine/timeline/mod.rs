@@ -77,7 +77,9 @@ pub struct Timeline {
 }
 
 impl Timeline {
-    /// Merges the events of the nodes. `names` has the addresses of nodes that recorded nothing.
+    /// Merges the events that the nodes recorded into one timeline for `roster explain`. An event that several nodes
+    /// recorded appears once. Also works out when subscribers acknowledged each change, and how each instance ended.
+    /// `names` has the addresses of nodes that recorded nothing.
     pub fn new(sources: Vec<NodeEvents>, names: impl IntoIterator<Item = (NodeId, CompactString)>) -> Self {
         let own = sources.iter().map(|node_events| (node_events.node, node_events.address.clone()));
         let names: BTreeMap<NodeId, CompactString> = names.into_iter().chain(own).collect();
@@ -107,7 +109,8 @@ impl Timeline {
         self.moments.retain(|moment| moment.service.as_ref().is_none_or(|service| matches(service)));
     }
 
-    /// Drops the events before the first one about a service or an instance. If there is none, drops all events.
+    /// Drops the events about nodes that precede the first event about a service or an instance, so that an explanation
+    /// of instances begins with them. If there is no such event, drops all events.
     pub fn begin_with_services(&mut self) {
         let first = self.moments.iter().find(|moment| moment.service.is_some()).map(|moment| moment.at);
         self.moments.retain(|moment| first.is_some_and(|first| moment.at >= first));
@@ -151,7 +154,8 @@ impl Timeline {
 }
 
 impl TimelineEvent {
-    /// When it happened by the clock of a node, in milliseconds since 1970.
+    /// When the event happened by the wall clock of the first node that recorded it, in milliseconds since 1970. Show
+    /// this time to people, because the hybrid time `at` may be ahead.
     pub fn clock(&self) -> Millis {
         self.at.millis().saturating_sub(self.ahead)
     }

@@ -42,7 +42,7 @@ impl TlsCredentials {
         Ok(Self { certified: Arc::new(certified), client_ca: client_ca.map(Arc::new), expires })
     }
 
-    /// When the certificate expires, since 1970.
+    /// The time at which the certificate expires, as the duration since the Unix epoch (1970).
     pub fn expires(&self) -> Duration {
         self.expires
     }
@@ -70,9 +70,9 @@ impl TlsCredentials {
         Ok(config)
     }
 
-    /// The settings for connections between nodes, for the calling and the called node. Both need a certificate of one
-    /// of the CAs. The calling node also checks the name [`NODE_NAME`]. TLS has no such check for the called node, so
-    /// it must use [`is_node`].
+    /// Builds the TLS settings for connections between nodes: for calling, and for answering. Both sides need a
+    /// certificate from one of the CAs. Fails if other nodes would refuse this certificate. Only the calling side
+    /// checks the name `NODE_NAME` during the TLS handshake, so the answering side must call `is_node` afterwards.
     pub fn between_nodes(&self) -> Result<(ClientConfig, ServerConfig), NodeCertificateError> {
         let roots = self.client_ca.as_ref().ok_or(NodeCertificateError::OtherCa)?;
         self.check_node(roots)?;
@@ -137,8 +137,8 @@ fn covers(certificate: &CertificateDer<'_>, host: &str) -> bool {
         .is_ok_and(|certificate| certificate.verify_is_valid_for_subject_name(&name).is_ok())
 }
 
-/// The settings for connections to a server whose certificate comes from one of these CAs. `own` is the certificate of
-/// the client.
+/// Builds the TLS settings of a client that trusts only servers with a certificate from the CAs in `roots`. `own` is
+/// the certificate that the client presents if a server asks for one.
 pub fn client(roots: RootCertStore, own: Option<&TlsCredentials>) -> Result<ClientConfig, rustls::Error> {
     let builder = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions()?;
     let builder = builder.with_root_certificates(roots);
@@ -148,9 +148,8 @@ pub fn client(roots: RootCertStore, own: Option<&TlsCredentials>) -> Result<Clie
     })
 }
 
-/// When a certificate expires, since 1970.
-///
-/// webpki only tells the date in its error for an expired certificate. So this asks for the end of time.
+/// Reads when a certificate expires, as the duration since the Unix epoch (1970). The crate `webpki` reveals that date
+/// only in its error for an expired certificate, so this verifies the certificate at the latest possible time.
 fn expiry(certificate: &CertificateDer<'_>) -> Result<Duration, rustls::Error> {
     let unusable = |error: webpki::Error| rustls::Error::General(error.to_string());
     let certificate = EndEntityCert::try_from(certificate).map_err(unusable)?;

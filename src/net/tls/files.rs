@@ -110,7 +110,8 @@ impl TlsFiles {
     }
 }
 
-/// The CAs in a PEM file.
+/// Reads the CA certificates to trust from a PEM file. Fails if the file is unreadable, malformed, or has no
+/// certificate.
 pub fn roots(path: &Path) -> Result<RootCertStore, TlsError> {
     roots_in(path, &read(path)?)
 }
@@ -122,7 +123,8 @@ pub fn system_roots() -> Option<RootCertStore> {
     (added > 0).then_some(roots)
 }
 
-/// The CAs in a PEM text. Errors name `path`.
+/// Parses the CA certificates to trust from a PEM text. Fails if the text is malformed or has no certificate. `path`
+/// only names the text in errors.
 pub fn roots_in(path: &Path, pem: &[u8]) -> Result<RootCertStore, TlsError> {
     let mut roots = RootCertStore::empty();
     for certificate in certificates(path, pem)? {

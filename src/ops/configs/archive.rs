@@ -38,6 +38,7 @@ pub enum IndexFormat {
 }
 
 impl IndexFormat {
+    /// The name of the index file at the top of the zip.
     fn file_name(self) -> &'static str {
         match self {
             Self::Lines => ".meta.yml",
@@ -125,6 +126,7 @@ pub fn write(configs: &[Config], format: IndexFormat) -> Result<Vec<u8>, ZipErro
     Ok(zip.finish()?.into_inner())
 }
 
+/// The error that the file `name` in the zip is invalid for the reason `why`.
 fn invalid(name: &str, why: impl Display) -> ArchiveError {
     ArchiveError::File(name.to_owned(), format!("{why}"))
 }
@@ -218,7 +220,8 @@ pub fn read(
     Ok(archive)
 }
 
-/// Parses a YAML index into its entries, by file name (`GROUP/dataId`).
+/// Parses a YAML index into its entries, by file name (`GROUP/dataId`). The YAML parser's size limits apply, except for
+/// a local file.
 fn read_index(text: &str, limits: ArchiveLimits) -> Result<BTreeMap<String, YamlIndexEntry>, ArchiveError> {
     let options = if limits == ArchiveLimits::LOCAL {
         serde_saphyr::options! { budget: None }

@@ -122,7 +122,9 @@ impl Ops {
     }
 
     /// Copies configs into a namespace, without their tags. Each entry of `wanted` has the serial number of the source,
-    /// and the group and the `dataId` of the copy. An empty group or `dataId` means that of the source.
+    /// and the group and the `dataId` of the copy. An empty group or `dataId` means that of the source. The copies are
+    /// written as an import with `policy`. Fails without a change if a source does not exist, or if the sender may not
+    /// read it.
     pub async fn clone_configs(
         &self,
         sender: &BatchSender,
@@ -148,8 +150,8 @@ impl Ops {
         self.import_configs(sender, namespace, copies, policy).await
     }
 
-    /// Removes the configs with these serial numbers. Unknown ones are skipped. Removes nothing if the sender lacks the
-    /// permission for one of them.
+    /// Removes the configs with these serial numbers, and skips unknown numbers. Removes nothing if the sender lacks
+    /// the permission for one of the configs. The removal is not atomic: a failure of Raft can interrupt it.
     pub async fn remove_configs(&self, sender: &BatchSender, serials: &[u64]) -> Result<(), BatchError> {
         self.group.catch_up().await?;
         let known = self.all_configs()?;

@@ -10,6 +10,7 @@ use roster_wire::proto::operator::{ConfigListener, ConfigListenersAnswer, Config
 
 use crate::{Gathered, Ops};
 
+/// The name of the config that a listener listens to. It is not validated.
 fn key_of(listener: &ConfigListener) -> ConfigKey {
     ConfigKey {
         namespace: (&listener.namespace).into(),
@@ -18,7 +19,8 @@ fn key_of(listener: &ConfigListener) -> ConfigKey {
     }
 }
 
-/// Leaves out the answered long polls whose clients now poll another node, as they do behind a load balancer.
+/// Drops each answered long poll whose client has since polled another node, as clients do behind a load balancer.
+/// Otherwise that client would be listed twice, once with an outdated content. The order of the entries changes.
 fn without_moved(mut all: Vec<(CompactString, ConfigListener)>) -> Vec<(CompactString, ConfigListener)> {
     all.sort_by_key(|(_, one)| Reverse(one.age));
     let mut answered = BTreeMap::<_, Vec<(_, ConfigListener)>>::new();

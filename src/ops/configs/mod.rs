@@ -61,7 +61,8 @@ impl Ops {
         Ok(self.all_configs()?.query(key, client, tag))
     }
 
-    /// Whether a client would get another content than the one with this MD5.
+    /// Whether the content that this client is served now, which may be a gray release, differs from the content with
+    /// this MD5. A long poll uses this to find the configs that have changed.
     pub fn is_outdated(&self, key: &Authorized<ConfigKey>, client: &Recipient, md5: &str) -> Result<bool, NodeError> {
         Ok(self.all_configs()?.served_md5(key, client) != md5)
     }

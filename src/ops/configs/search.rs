@@ -34,7 +34,8 @@ pub struct ConfigFilter {
 }
 
 impl ConfigFilter {
-    /// Matches all configs of a namespace. A blank one is the default.
+    /// Builds a filter that matches all configs of a namespace. A blank name means the default namespace. Fails for an
+    /// illegal name, so handlers also use this to validate a namespace.
     pub fn all_of(namespace: &str) -> Result<Self, ParamError> {
         Ok(Self { namespace: ConfigKey::new(namespace, "", "any")?.namespace, ..Self::default() })
     }

@@ -23,7 +23,8 @@ pub struct SyntaxError {
 /// The line and the column of a mistake, and what it is.
 type Mistake = ((usize, usize), String);
 
-/// Refuses a content that the usual parsers of its format would refuse. Text and HTML are always valid.
+/// Checks the syntax of a config's content, and returns the first mistake that the usual parsers of its format would
+/// refuse. A leading byte order mark is ignored. Text and HTML are always valid.
 pub fn check(format: ConfigFormat, text: &str) -> Result<(), SyntaxError> {
     let text = text.trim_start_matches('\u{feff}');
     let checked = match format {
@@ -47,7 +48,7 @@ fn position(text: &str, offset: usize) -> (usize, usize) {
     (before.matches('\n').count() + 1, line.chars().count() + 1)
 }
 
-/// The text of an error without the position at its end.
+/// The message of a parser's error without its closing "at line …", because `SyntaxError` shows the position itself.
 fn problem(error: &impl ToString) -> String {
     let text = error.to_string();
     text.rsplit_once(" at line ").map_or(text.as_str(), |(problem, _)| problem).to_owned()

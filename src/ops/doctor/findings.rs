@@ -50,7 +50,7 @@ impl Finding {
         Self { serious, kind: kind.to_owned(), problem, advice }
     }
 
-    /// Sorts serious findings first, and causes before their consequences.
+    /// The sort key of a finding: serious findings come first, and causes come before their consequences.
     pub(super) fn rank(&self) -> (bool, usize) {
         let mut causes =
             ["certificate", "handshake_refused", "auth_differs"].iter().chain(GroupProblem::KINDS).chain(&["no_group"]);
@@ -58,7 +58,8 @@ impl Finding {
     }
 }
 
-/// Reports a failed handshake with a member: a foreign CA, a refused certificate, another secret or cluster name.
+/// The finding that the handshake with the member at `address` failed, with `why` as given. The advice is always the
+/// same, and covers the usual causes: a foreign CA, a refused certificate, another secret or cluster name.
 fn of_handshake(language: Language, address: &str, why: &str) -> Finding {
     let advice = phrase!(
         language,

@@ -31,8 +31,9 @@ pub struct Diagnosis {
 }
 
 impl Ops {
-    /// Examines all nodes, or only this one. Without `recorded`, this node skips the events of the last hour. If nodes
-    /// have different lists, this takes a while, because changes may be in flight.
+    /// Answers `roster doctor`: runs the diagnostics on all nodes, or with `local_only` on this node, and merges equal
+    /// findings. Without `recorded`, this node does not search its flight recorder for flapping instances. If nodes
+    /// have different lists, the call takes up to about 12 s, to rule out changes in flight.
     pub async fn diagnose(
         self: &Arc<Self>,
         language: Language,
@@ -78,6 +79,7 @@ impl Ops {
     }
 }
 
+/// Converts the response of another node into its findings.
 fn decode(response: proto::ExamineAnswer) -> Vec<Finding> {
     let finding = |proto::Finding { serious, kind, problem, advice }| Finding { serious, kind, problem, advice };
     response.findings.into_iter().map(finding).collect()

@@ -62,7 +62,7 @@ pub struct LossReport {
     pub incidents: Vec<LossGroup>,
     /// Nodes whose subscribers are unknown.
     pub silent: Vec<CompactString>,
-    /// The hybrid time, in milliseconds.
+    /// The hybrid time at which the report was made, in milliseconds. The ages of losses are measured from it.
     now: Millis,
     /// Has the language and the names of nodes.
     names: Timeline,
@@ -102,7 +102,8 @@ fn causes(tracker: &LossTracker, loss: &Loss) -> Vec<(CommonCause, usize)> {
     [node, zone, shared(|one| Some(CommonCause::Host(one.address.ip.clone())))].into_iter().flatten().collect()
 }
 
-/// Whether to blame the zone for these losses: they are not all on one host, and a service lives on elsewhere.
+/// Whether the failure of a zone explains these losses, which share that zone. True if they were not all on one host,
+/// and at least one of the services still has healthy instances in another zone.
 fn is_zone_failure(services: &[&ServiceLoss]) -> bool {
     let host = services[0].host();
     (host.is_none() || services.iter().any(|one| one.host() != host)) && services.iter().any(|one| one.loss.left > 0)
@@ -137,7 +138,8 @@ fn incidents(all: Vec<ServiceLoss>) -> Vec<LossGroup> {
 }
 
 impl LossReport {
-    /// An incident in one sentence.
+    /// Describes an incident for operators, in the language of the report: what was lost, when and where, who calls the
+    /// services, and whether the callers have failed over to a standby site.
     pub fn describe(&self, LossGroup { cause, services }: &LossGroup) -> String {
         let language = self.names.language;
         let first = &services[0].loss;
@@ -183,7 +185,8 @@ impl LossReport {
         }
     }
 
-    /// When a loss happened, in milliseconds since 1970. `wall` is the time of the clock now.
+    /// When a loss happened by the wall clock, in milliseconds since 1970. Losses are timed by the hybrid clock, which
+    /// may be ahead, so this subtracts the age of the loss from `wall`, the current time of the wall clock.
     pub fn clock(&self, loss: &Loss, wall: Millis) -> Millis {
         wall.saturating_sub(self.now.saturating_sub(loss.at))
     }

@@ -256,14 +256,15 @@ impl TrackedService {
 }
 
 impl Loss {
-    /// Whether somebody subscribes to its service at this node.
+    /// Whether a client of this node subscribes to the service with this loss. Subscribers at other nodes do not count.
     pub(super) fn is_subscribed(&self, views: &Views) -> bool {
         views.find(&self.service).is_some_and(|service| !service.view().subscribers.is_empty())
     }
 }
 
 impl LossTracker {
-    /// Notes an event, in any order. It has no effect before [`LossTracker::judge`].
+    /// Records the departure or the vanished service that an event describes, and marks a tracked service as changed.
+    /// Events may come in any order. Losses are not recomputed before [`LossTracker::judge`].
     pub(crate) fn note(&mut self, event: &Event) {
         let Some(service) = &event.service else { return };
         if let Some(departure) = Departure::of(event) {
@@ -367,12 +368,14 @@ impl LossTracker {
         self.losses().filter(|loss| !loss.is_old || loss.is_subscribed(views))
     }
 
-    /// The instances that a service lost.
+    /// The departures that make up the loss of a service. Empty if it has no loss. Departures that were dropped to save
+    /// memory are missing.
     pub(super) fn lost(&self, service: &ServiceKey) -> impl Iterator<Item = &Departure> {
         self.services.get(service).into_iter().flat_map(TrackedService::lost)
     }
 
-    /// The zone in which a service lost all instances, if it lost no others.
+    /// The availability zone in which all lost instances of a service ran, if the service has no healthy instance left
+    /// there. Such a zone is a candidate for the common cause of an incident.
     pub(super) fn dead_zone(&self, service: &ServiceKey) -> Option<&CompactString> {
         self.services.get(service)?.dead_zone.as_ref()
     }

@@ -196,7 +196,8 @@ pub enum Waiver {
     Kinds(Vec<BlockerKind>),
 }
 
-/// The warning for operators that Nacos keeps outdated exported instances. See [`OriginStatus::frozen_until`].
+/// The warning for operators that Nacos keeps outdated copies of Roster's instances, because a node of Nacos has ended.
+/// `until` is the earliest time at which Nacos drops them, in milliseconds since 1970.
 pub fn frozen_notice(language: Language, until: Millis) -> String {
     let until = humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(until));
     phrase!(
@@ -206,14 +207,16 @@ pub fn frozen_notice(language: Language, until: Millis) -> String {
     )
 }
 
-/// Whether both have a URL with the same host and port, and so lead to the same cluster.
+/// Whether two sets of addresses have a URL with the same host and port, and so lead to the same cluster.
 fn share_a_server(one: &Remote, other: &Remote) -> bool {
     let servers =
         |of: &Remote| of.urls.iter().flat_map(|url| ServerUrl::parse(url)).map(|url| (url.host, url.port)).collect();
     !BTreeSet::is_disjoint(&servers(one), &servers(other))
 }
 
-/// Whether the link `new` is sure to import all that `old` imports. Another user may be allowed to read less.
+/// Whether the link `new` is sure to import all that `old` imports, so that the change needs no check for blockers. It
+/// must cover the same services, share a server, have at least the same budget, and log in as the same user, because
+/// another user may be allowed to read less.
 fn imports_as_much(new: &SiteLink, old: &SiteLink) -> bool {
     let user = |link: &SiteLink| link.remote.login.as_ref().map(|(user, _)| user.clone());
     new.services.iter().zip(&old.services).all(|(new, old)| matches_pattern(new, old))
@@ -379,7 +382,8 @@ impl Ops {
     }
 
     /// Checks that a migration can start, or that the running one can take these settings. Returns the operation for
-    /// the caller to propose, and the product and version of the source.
+    /// the caller to propose, and the product and version of the source. Fails if a migration from another Nacos runs,
+    /// or if a change to read-only would remove exported instances and that blocker is not waived.
     pub async fn start_migration(
         &self,
         migration: &Migration,

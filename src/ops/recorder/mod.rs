@@ -90,7 +90,8 @@ struct EventWriter {
 }
 
 impl FlightRecorder {
-    /// The recorder of a node with this data directory.
+    /// Creates the flight recorder of a node, and finds the event files of earlier runs in its data directory. Fails if
+    /// their folder cannot be created or read. The caller must start `run`, which writes new events.
     pub fn open(settings: RecorderSettings, runtime: Arc<Runtime>, data: &DataDir) -> io::Result<Arc<Self>> {
         let segments = Segments::open(data.events(), settings)?;
         let writer =

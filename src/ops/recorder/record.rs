@@ -26,7 +26,8 @@ pub(super) struct EventBlock {
 }
 
 impl EventBlock {
-    /// Appends an event.
+    /// Encodes an event and appends it to the block in memory, after a header with the hashes of its service name and
+    /// IP.
     pub(super) fn add(&mut self, event: &Event) {
         let start = self.bytes.len();
         let service = event.service.as_ref().map_or(0, |service| hash(&service.name));
@@ -56,6 +57,7 @@ impl EventBlock {
         [&(records.len() as u32).to_be_bytes()[..], &crc32fast::hash(&records).to_be_bytes(), &records].concat()
     }
 
+    /// Removes all events. Keeps the memory for the next block, except what an unusually large block has added.
     pub(super) fn clear(&mut self) {
         self.bytes.clear();
         self.bytes.shrink_to(2 * super::BLOCK_BYTES);
@@ -114,7 +116,8 @@ pub(super) fn records(mut block: &[u8]) -> impl Iterator<Item = EventRecord<'_>>
     })
 }
 
-/// The events of a block that match, the newest first. Decodes only these, and a few with the same hashes.
+/// The events of a decompressed block that match the filter, the newest first. The hashes in the headers let it skip
+/// most other events without decoding them. The filter's limit is not applied.
 pub(super) fn newest<'a>(bytes: &'a [u8], filter: &'a EventFilter) -> impl Iterator<Item = Event> + 'a {
     let service = filter.service.as_ref().map(|service| hash(&service.name));
     let ip = filter.ip.as_ref().map(|ip| hash(ip));

@@ -51,12 +51,14 @@ pub(super) struct SegmentSnapshot {
     oldest: Millis,
 }
 
+/// The path of the segment file that begins at the hybrid time `begins`.
 fn path(dir: &Path, begins: Millis) -> PathBuf {
     dir.join(format!("{begins:016}"))
 }
 
 impl Segments {
-    /// Finds the files in a directory, which is created if it does not exist.
+    /// Lists the segment files of earlier runs in `dir`, which is created if it does not exist. No file is opened: the
+    /// first append begins a new one.
     pub(super) fn open(dir: PathBuf, settings: RecorderSettings) -> io::Result<Self> {
         fs::create_dir_all(&dir)?;
         let mut all = Vec::new();
@@ -120,7 +122,8 @@ impl Segments {
         now.saturating_sub(self.settings.age.as_millis() as Millis)
     }
 
-    /// The files as they are now.
+    /// Takes a snapshot of the list of files, so that a search can read them without holding the writer's lock. `now`
+    /// is the hybrid time, which decides what is too old to be shown.
     pub(super) fn files(&self, now: Millis) -> SegmentSnapshot {
         let begins = self.all.iter().map(|segment| segment.begins).collect();
         SegmentSnapshot { dir: self.dir.clone(), begins, tail: self.tails[0], oldest: self.oldest(now) }
@@ -147,7 +150,8 @@ impl SegmentSnapshot {
         Ok(FoundEvents { events: events.into(), begins, is_cut })
     }
 
-    /// Passes on all events since a hybrid time, and some that are older, in no particular order.
+    /// Calls `found` with each undecoded record since the hybrid time `since`, in no particular order. Files are read
+    /// whole, so older records are passed too, and the caller must filter by time.
     pub(super) fn each(&self, since: Millis, mut found: impl FnMut(EventRecord<'_>)) -> io::Result<()> {
         self.read_back(since.max(self.oldest), |bytes| {
             for record in records(bytes) {

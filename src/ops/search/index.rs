@@ -105,7 +105,8 @@ impl TermIndex {
         Self { has_terms, ..Self::default() }
     }
 
-    /// Adds a service without instances.
+    /// Adds a service, without instances yet, with the terms of its name, and counts it in the totals. The service must
+    /// not be in the index already.
     pub(super) fn add(&mut self, service: &Arc<ServiceKey>) {
         self.services.insert(service.clone(), IndexedService::default());
         self.empty.insert(service.clone());
@@ -140,7 +141,7 @@ impl TermIndex {
         self.services.contains_key(service)
     }
 
-    /// Removes a service, if it is there.
+    /// Removes a service with its instances and terms, and subtracts it from the totals. Does nothing if it is unknown.
     pub(super) fn remove(&mut self, service: &Arc<ServiceKey>) {
         let Some(known) = self.services.remove(service) else { return };
         self.long.remove(service);
@@ -251,6 +252,7 @@ impl TermIndex {
         })
     }
 
+    /// The namespaces that have at least one service in the index, sorted.
     pub(super) fn namespaces(&self) -> impl Iterator<Item = &CompactString> {
         self.totals.keys()
     }
@@ -262,10 +264,13 @@ impl TermIndex {
         term.starts_with(word).then_some(term)
     }
 
+    /// Whether the service has instances, but none that clients call. In the index of absent services: whether it lost
+    /// all its instances.
     pub(super) fn is_failing(&self, service: &Arc<ServiceKey>) -> bool {
         self.failing.contains(service)
     }
 
+    /// Whether at least one instance of the service is unhealthy.
     pub(super) fn is_unhealthy(&self, service: &Arc<ServiceKey>) -> bool {
         self.unhealthy.contains(service)
     }

@@ -116,7 +116,8 @@ pub struct SearchIndex {
 }
 
 impl SearchIndex {
-    /// An empty index.
+    /// Creates an empty index, which the first `follow` fills. Without `has_terms` it serves only lists and totals, and
+    /// finds no words.
     pub(crate) fn new(has_terms: bool) -> Self {
         let everything = WatchScope::parse("*", "*", "*").expect("legal names");
         let index = TermIndex::new(has_terms);
@@ -224,7 +225,8 @@ impl SearchIndex {
         Ok(page)
     }
 
-    /// All services of all namespaces that match a text.
+    /// Collects from all pages the services of all namespaces that match the words in `text`. Checks no permission, so
+    /// the caller must leave out what its principal may not read.
     pub(crate) fn all(&self, text: &str) -> Vec<Arc<ServiceKey>> {
         let mut query = SearchQuery { text: text.to_owned(), size: limits::FOUND, ..SearchQuery::default() };
         let mut all = Vec::new();

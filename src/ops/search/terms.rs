@@ -26,7 +26,8 @@ pub(super) fn is_too_long_for_file(service: &ServiceKey) -> bool {
     encoded(&service.group) + encoded("@@") + encoded(&service.name) > FILE_NAME_BYTES
 }
 
-/// The words that somebody searches for, the longest first.
+/// Splits the text of a search into words, normalized like the terms of the index. The longest comes first, because the
+/// first word selects the candidates and the others only filter them.
 pub(super) fn words(text: &str) -> Vec<String> {
     let mut words: Vec<String> = text.split_whitespace().map(term).collect();
     words.sort_by_key(|word| std::cmp::Reverse(word.len()));

@@ -55,7 +55,8 @@ fn of_all_nodes(samples: impl Iterator<Item = LoadSample>) -> Vec<LoadSample> {
 }
 
 impl Ops {
-    /// Takes a sample of this node, and updates the metrics of losses and failovers.
+    /// Records this node's instances, connections and push latency for the cluster's trend, and updates the metrics of
+    /// losses and failovers. The server calls it every `SAMPLE_INTERVAL`.
     pub async fn sample(&self) {
         self.publish_losses().await;
         self.publish_failovers();

@@ -66,7 +66,8 @@ impl AddressState {
     }
 }
 
-/// The current clients and health of each address of a service, from which the trend is computed backwards.
+/// The current clients and health of each address of a service, from which the trend is computed backwards. Instances
+/// of linked sites are not counted as clients.
 fn states(view: Option<&ServiceView>) -> BTreeMap<Address, AddressState> {
     let mut all = BTreeMap::<Address, AddressState>::new();
     let publishers = view.iter().flat_map(|view| view.publications.values());
@@ -132,7 +133,8 @@ fn thinned(all: &[InstanceCount], step: Millis) -> Vec<InstanceCount> {
 
 impl Ops {
     /// The instance counts of a service, and the changes that people made to it, over the last `within` milliseconds or
-    /// as far back as this node's flight recorder reaches.
+    /// as far back as this node's flight recorder reaches. Fails if the recorder is off. `principal` only serves to
+    /// queue callers fairly.
     pub async fn service_trend(
         self: &Arc<Self>,
         principal: &Principal,

@@ -146,12 +146,14 @@ impl Default for Admission {
 }
 
 impl Admission {
-    /// Whether callers must take turns now.
+    /// Whether the node is saturated: its workers have had no idle moment, so connections need a permit to be polled.
+    /// Only reads the flag, and does not sample the workers.
     pub fn is_saturated(&self) -> bool {
         self.is_saturated.load(Relaxed)
     }
 
-    /// How long callers wait, and who causes it. None unless they have been waiting noticeably for several seconds.
+    /// Reports how long callers wait for a turn, and which parties use the most CPU time. `None` unless callers have
+    /// been waiting noticeably for several seconds.
     pub fn overload(&self) -> Option<OverloadReport> {
         self.scheduler.overload()
     }

@@ -165,8 +165,8 @@ impl SchedulerState {
 }
 
 impl WorkerPermit<'_> {
-    /// Charges the CPU time of a turn. Returns whether the time slice is used up: the holder must then yield before it
-    /// drops this.
+    /// Charges the CPU time of a turn to the permit's class and party. Returns whether the time slice is used up. The
+    /// holder must then yield before it drops the permit, so that the node's own tasks, sockets and timers get time.
     pub(super) fn charge(&self, cost: Duration) -> bool {
         let mut state = self.scheduler.0.lock();
         state.charge(self.class, &self.party, cost);

@@ -79,6 +79,8 @@ impl Drop for ReservedBytes {
 }
 
 impl Budget {
+    /// Creates the budget from the limits in bytes for each `connection` and for the whole `node`. Callers that have
+    /// not logged in share a small separate quota, so they cannot use up the memory of the others.
     pub(super) fn new(connection: usize, node: usize) -> Self {
         Self { connection, node, trusted: Quota::new(node), anonymous: Quota::new(node / ANONYMOUS_FRACTION) }
     }
@@ -145,7 +147,8 @@ impl Reservation {
         self.0.is_none()
     }
 
-    /// Keeps the reservation until the transport has taken the whole response.
+    /// Moves the reservation into the body of `response`, so that its memory counts against the budget until the
+    /// transport has taken the whole body, or has dropped it.
     pub fn hold<B>(self, response: Response<B>) -> Response<Body>
     where
         B: HttpBody<Data = Bytes> + Send + 'static,

@@ -29,8 +29,9 @@ pub(super) enum IdleAction {
     Close,
 }
 
-/// Decides about a connection whose client last sent something at `last_active` and last got a detection request at
-/// `detected`.
+/// Decides whether to leave a connection alone, send it a detection request, wait for the answer, or close it. Its
+/// client last sent something at `last_active`, and last got a detection request at `detected`. Any message since that
+/// request counts as the answer.
 pub(super) fn idle_action(now: Tick, last_active: Tick, detected: Option<Tick>, times: &Liveness) -> IdleAction {
     match detected.filter(|detected| last_active < *detected) {
         Some(detected) if now >= detected + times.detection_timeout => IdleAction::Close,

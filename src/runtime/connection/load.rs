@@ -61,8 +61,9 @@ impl ConnectionLoad {
         }
     }
 
-    /// By how much CPU time the connection goes behind the others of its party: what it has used lately, and what it
-    /// asks for now.
+    /// The CPU time that the other connections of the same party may each use before this connection gets its turn. It
+    /// is the connection's recent CPU time plus the estimated cost of its `unread` bytes, so light connections go
+    /// first.
     pub fn penalty(&self, now: Tick, unread: usize) -> Duration {
         let used = Duration::from_millis(self.refilled.since(now)) / BUDGET_RATIO;
         used + COST_PER_BYTE * unread.min(BULK_READ) as u32
@@ -84,7 +85,8 @@ impl ConnectionLoad {
         limit
     }
 
-    /// Ends a turn, and charges its CPU time.
+    /// Ends a turn, and charges its CPU time to the connection's budget. If the turn was late, requests are no longer
+    /// shed.
     pub fn end_turn(&mut self, now: Tick, cost: Duration) {
         self.charge(now, cost);
         self.served_when_late = None;
@@ -97,7 +99,8 @@ impl ConnectionLoad {
         self.used += cost;
     }
 
-    /// Records that no input waits for a turn any more, because the node is no longer saturated.
+    /// Records that no input waits for a turn any more, because the node is no longer saturated. Also restarts the
+    /// count of registrations that `sheds_registration` uses.
     pub fn end_backlog(&mut self) {
         self.backlog_since = None;
         self.registrations = 0;
@@ -108,7 +111,8 @@ impl ConnectionLoad {
         self.backlog_since.is_some()
     }
 
-    /// Whether the input of the current turn has waited too long.
+    /// Whether the current turn is late: the connection has had waiting input for at least `LATE_MILLIS`, so its client
+    /// may have given up. False outside of a turn.
     pub fn is_late(&self) -> bool {
         self.served_when_late.is_some()
     }

@@ -75,7 +75,7 @@ pub struct Connection {
     stream_seen: AtomicBool,
     /// The client sent an HTTP/1.1 request, so it will not send a set-up.
     plain_http: AtomicBool,
-    /// The client uses xDS, so it will not send a set-up.
+    /// The client uses xDS or a native gRPC watch, so it will not send a set-up.
     discovery: AtomicBool,
     phase: Mutex<ConnectionPhase>,
     /// Notified when `phase` changes, and when the client answers the detection request after a pause.
@@ -108,7 +108,7 @@ impl Connection {
         &self.id
     }
 
-    /// Address of the client.
+    /// The remote address of the socket: that of the client, or of a proxy in between.
     pub fn peer(&self) -> SocketAddr {
         self.peer
     }
@@ -141,13 +141,15 @@ impl Connection {
         }
     }
 
-    /// How the client describes itself. None unless the connection is set up.
+    /// What the client said about itself in its set-up, such as its SDK and address. `None` before the set-up and after
+    /// the close.
     pub fn attributes(&self) -> Option<Attributes> {
         let ConnectionPhase::Registered { client, .. } = &*self.phase.lock() else { return None };
         Some(client.clone())
     }
 
-    /// Whether the client has got pushes for a while, and never acknowledged one.
+    /// Whether the client has never acknowledged a push with success, although its first push is at least
+    /// `FIRST_ACK_MILLIS` old. `roster doctor` reports such clients.
     pub fn ignores_pushes(&self, now: Tick) -> bool {
         (1..=now.0).contains(&self.first_ack_due.load(Ordering::Relaxed))
     }
@@ -162,12 +164,14 @@ impl Connection {
         self.plain_http.load(Ordering::Relaxed)
     }
 
-    /// Marks the connection as used for xDS, so that it is not closed for lacking a Nacos set-up.
+    /// Marks the connection as used for xDS or for a native gRPC watch, so that it is not closed for lacking a Nacos
+    /// set-up.
     pub fn set_discovery(&self) {
         self.discovery.store(true, Ordering::Relaxed);
     }
 
-    /// Whether the client uses xDS.
+    /// Whether the client has opened an xDS stream or a native gRPC watch on this connection. Such a client sends no
+    /// Nacos set-up.
     pub fn is_discovery(&self) -> bool {
         self.discovery.load(Ordering::Relaxed)
     }
@@ -177,7 +181,8 @@ impl Connection {
         matches!(*self.phase.lock(), ConnectionPhase::Registered { .. })
     }
 
-    /// Size limit for messages to this client, in bytes.
+    /// The size of the largest gRPC message that the client accepts, in bytes. Unless the connection is set up, this is
+    /// the limit for an unknown SDK.
     pub fn message_limit(&self) -> usize {
         match &*self.phase.lock() {
             ConnectionPhase::Registered { client, .. } => client.message_limit(),
@@ -203,7 +208,8 @@ impl Connection {
         Recipient { address: if address.is_empty() { self.id.host_port().0.into() } else { address }, tag }
     }
 
-    /// Counts a message or a stream as unfinished, until the result is dropped.
+    /// Counts a message or a stream as unfinished, until the returned guard is dropped. The guard tells whether the
+    /// connection has too many unfinished ones, which would take memory outside of any budget.
     pub fn begin_reading(&self) -> ReadGuard {
         self.reading.clone()
     }

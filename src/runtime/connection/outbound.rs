@@ -56,7 +56,8 @@ struct OutboundSlots {
 }
 
 impl Outbound {
-    /// A stream on which up to `budget` bytes of pushes may wait.
+    /// Creates the empty queue of one stream, in which up to `budget` bytes of pushes may wait. `local` is the address
+    /// of this node, which each message names in its metadata.
     pub(crate) fn new(local: IpAddr, budget: usize) -> Arc<Self> {
         Arc::new(Self { local, budget, slots: Mutex::default() })
     }
@@ -124,6 +125,7 @@ impl Outbound {
 }
 
 impl OutboundSlots {
+    /// Wakes the task that writes the stream, if it waits for a message or for the end.
     fn wake(&mut self) {
         if let Some(waker) = self.waker.take() {
             waker.wake();

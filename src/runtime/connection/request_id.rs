@@ -5,12 +5,12 @@
 
 use roster_engine::push::PushNo;
 
-/// The `requestId` of a push.
+/// The `requestId` of a push. It is even, so that the ack can be told from the answers to other messages.
 pub(super) fn of_push(number: PushNo) -> u64 {
     number.0 * 2
 }
 
-/// The `requestId` of the n-th message that is not a push.
+/// The `requestId` of the n-th message that is not a push. It is odd, so that it never equals the id of a push.
 pub(super) fn of_other(n: u64) -> u64 {
     n * 2 + 1
 }

@@ -4,9 +4,10 @@ use std::net::{IpAddr, SocketAddr};
 
 use hyper::http::uri::Authority;
 
-/// Whether the connection from `peer` to `local` has no proxy. `dialed` is the `:authority` of the client's stream, and
-/// `own_ip` the address that the client names as its own. A wrong `false` only delays the removal of a killed client by
-/// a quarter of a second.
+/// Guesses whether the connection from `peer` to `local` has no proxy. If a direct connection breaks, its client is
+/// taken for dead; behind a proxy, the proxy may have failed instead. `dialed` is the `:authority` of the client's
+/// stream, and `own_ip` the address that the client names as its own. A wrong `false` only delays the removal of a
+/// killed client by a quarter of a second.
 pub(super) fn is_direct(peer: SocketAddr, local: SocketAddr, dialed: Option<&Authority>, own_ip: &str) -> bool {
     let peer_ip = peer.ip().to_canonical();
     let local_ip = local.ip().to_canonical();

@@ -131,7 +131,7 @@ impl TransportGuard {
 }
 
 impl Connections {
-    /// An empty table.
+    /// Creates an empty table of connections. Idle clients are checked only while the caller runs `detect`.
     pub fn new(runtime: Arc<Runtime>, settings: ConnectionSettings) -> Arc<Self> {
         let budget = Budget::new(settings.connection_budget, settings.node_budget);
         Arc::new(Self {
@@ -149,12 +149,12 @@ impl Connections {
         })
     }
 
-    /// The node.
+    /// The runtime of the node, through which requests reach the engine.
     pub fn runtime(&self) -> &Arc<Runtime> {
         &self.runtime
     }
 
-    /// The settings.
+    /// The timeouts and limits of client connections.
     pub fn settings(&self) -> &ConnectionSettings {
         &self.settings
     }
@@ -170,7 +170,7 @@ impl Connections {
         &self.discovery_readers
     }
 
-    /// Which contents the listeners of configs have.
+    /// The table of this node's config listeners, which records the content that each listener has.
     pub fn listeners(&self) -> &Arc<ListenerTable> {
         &self.runtime.reader().views().listeners
     }
@@ -387,7 +387,8 @@ impl Connections {
         }
     }
 
-    /// The ids of all connections, with the version that each client sent.
+    /// The id of each connection that is set up, with the SDK and version of its client, such as
+    /// `Nacos-Java-Client:v2.5.1`.
     pub fn list(&self) -> Vec<(ClientId, String)> {
         self.all().iter().map(|connection| (connection.id.clone(), connection.agent().into())).collect()
     }
@@ -452,8 +453,9 @@ impl Connections {
         }
     }
 
-    /// Closes all connections in `slices` groups, with a pause after each group, so that the clients do not all
-    /// reconnect to other nodes at the same moment.
+    /// Closes all connections that are set up, because the node shuts down. Closes them in `slices` groups, with a
+    /// `pause` after each group, so that the clients do not all reconnect to other nodes at the same moment. Unlike
+    /// `reset`, this sends no `ConnectResetRequest`.
     pub async fn reset_gradually(&self, slices: usize, pause: Duration) {
         let all = self.all();
         for slice in all.chunks(all.len().div_ceil(slices.max(1)).max(1)) {
@@ -471,6 +473,7 @@ impl Connections {
         }
     }
 
+    /// Returns a new `requestId` for a message to a client that is not a push.
     fn next_request_id(&self) -> u64 {
         request_id::of_other(self.numbered.fetch_add(1, Ordering::Relaxed))
     }

@@ -71,8 +71,8 @@ impl<K: Ord + Clone> KeyWatches<K> {
         }
     }
 
-    /// Marks each name that is watched individually as changed, so that its watchers read it again. Watches of
-    /// everything are not notified.
+    /// Marks each name that is watched individually as changed, so that its watchers read it again, as they must after
+    /// a change of permissions. Watches of everything are not notified.
     pub fn all_changed(&self) {
         for ((name, _), pending) in &self.0.lock().by_name {
             pending.changed.lock().insert(name.clone());
@@ -107,7 +107,8 @@ impl<K: Ord + Clone> KeyWatch<K> {
         self.all.0.lock().everything.insert(self.number, self.pending.clone());
     }
 
-    /// Waits for a change, and returns all that changed since the last call.
+    /// Waits until a watched name has changed, and returns all names that have changed since the last call. Returns at
+    /// once if there are such names already.
     pub async fn changed(&self) -> BTreeSet<K> {
         loop {
             let changed = std::mem::take(&mut *self.pending.changed.lock());

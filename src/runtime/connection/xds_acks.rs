@@ -53,7 +53,8 @@ impl DiscoveryReaders {
 }
 
 impl DiscoveryReader {
-    /// Records that the client has subscribed to the endpoints of a service.
+    /// Records that the client has subscribed to the endpoints of a service. Until the client acknowledges a revision,
+    /// `unacked` reports it, so a drain waits for it. Does nothing if the client follows the service already.
     pub fn follow(&mut self, service: &Arc<ServiceKey>) {
         if self.follows.insert(service.clone()) {
             let nothing = (self.client.clone(), HybridTime::default());

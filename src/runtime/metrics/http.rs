@@ -55,6 +55,8 @@ pub struct RequestGuard<'a> {
 }
 
 impl HttpCounter {
+    /// Creates the counter for one route. `generation` is its API version. `exchanges` is the table of durations that
+    /// all routes share.
     pub(super) fn new(
         operation: &'static str,
         generation: &'static str,
@@ -64,7 +66,8 @@ impl HttpCounter {
         Self(Arc::new(Series { operation, generation, path, classes: Default::default(), exchanges }))
     }
 
-    /// Starts to measure a request with this method.
+    /// Starts to measure a request with this HTTP method. The request is counted when the returned guard is dropped:
+    /// without a status, unless `answered` was called.
     pub fn begin(&self, method: &str) -> RequestGuard<'_> {
         let method = METHODS.into_iter().find(|known| *known == method).unwrap_or(UNKNOWN);
         RequestGuard { series: &self.0, method, since: Instant::now(), status: 0 }
@@ -72,7 +75,7 @@ impl HttpCounter {
 }
 
 impl RequestGuard<'_> {
-    /// Ends the request with this status.
+    /// Counts the request with the HTTP status of its response, and records its duration.
     pub fn answered(mut self, status: u16) {
         self.status = status;
     }

@@ -19,11 +19,13 @@ pub struct MachineUsage {
 pub(super) struct Machine(Mutex<[f64; 2]>);
 
 impl Machine {
+    /// Reads the processor times now, as the base for the first measurement of CPU use.
     pub(super) fn new() -> Self {
         Self(Mutex::new(processors().unwrap_or_default()))
     }
 
-    /// The current load. Reads a few small files.
+    /// Reads the machine's CPU use since the last call, its load average and its memory use from `/proc`. A value that
+    /// cannot be read is 0.
     pub(super) fn usage(&self) -> MachineUsage {
         MachineUsage {
             cpu: self.cpu().unwrap_or_default(),
@@ -61,7 +63,8 @@ fn share(part: f64, whole: f64) -> Option<f64> {
     (whole > 0.0).then(|| (part / whole).clamp(0.0, 1.0))
 }
 
-/// The numbers after `name` in a file of `/proc`. `None` on systems other than Linux.
+/// Finds the first line of `/proc/{file}` that begins with `name`, and returns the numbers that follow. `None` if there
+/// is no such line or file, as on systems other than Linux.
 fn numbers(file: &str, name: &str) -> Option<Vec<f64>> {
     let text = fs::read_to_string(format!("/proc/{file}")).ok()?;
     let line = text.lines().find_map(|line| line.strip_prefix(name))?;

@@ -76,7 +76,8 @@ const TYPES: [RequestType; 12] = [
 ];
 
 impl Metrics {
-    /// Installs the recorder of this process. Later calls return the same one, for tests that start several nodes.
+    /// Installs the global Prometheus recorder of this process, and creates the `Metrics` of one node. Later calls
+    /// reuse the recorder, so that tests can start several nodes in one process.
     pub fn install() -> Result<Arc<Self>, BuildError> {
         static INSTALLED: Mutex<Option<PrometheusHandle>> = Mutex::new(None);
         let mut installed = INSTALLED.lock();
@@ -108,7 +109,8 @@ impl Metrics {
         }))
     }
 
-    /// Counts a unary request that arrived at `since`. `code` is the error code of the response, or 0.
+    /// Counts a unary gRPC request by its type and outcome, and records its duration from `since` until now. `kind` is
+    /// `None` for an unknown type. `code` is the error code of the response, or 0.
     pub fn request(&self, kind: Option<RequestType>, outcome: RequestResult, code: i32, since: Instant) {
         let row = TYPES.iter().position(|known| Some(*known) == kind).unwrap_or(TYPES.len());
         self.requests[row][outcome as usize].increment(1);
@@ -141,14 +143,16 @@ impl Metrics {
         self.machine.usage()
     }
 
-    /// All metrics, in the text format of Prometheus.
+    /// Copies the given numbers of the node into the recorder, and returns all metrics in the text format of
+    /// Prometheus.
     pub fn render(&self, stats: &Stats, cluster: &Cluster, connections: usize) -> String {
         publish(stats, connections);
         cluster::publish(stats, cluster);
         self.prometheus.render()
     }
 
-    /// When the certificates of this node expire, since 1970, by who checks them: `clients` or `nodes`.
+    /// When the TLS certificates of this node expire, as times since 1970, for `roster doctor`. Each comes with the
+    /// name of those who check it: `clients` or `nodes`. Renders all metrics to read these values. Empty without TLS.
     pub fn certificate_expiries(&self) -> Vec<(&'static str, Duration)> {
         let page = self.prometheus.render();
         let expiry = |users: &'static str| {

@@ -14,7 +14,7 @@ use crate::metrics::{Metrics, http::Exchange, timer::Timer};
 struct PrometheusText(String);
 
 impl PrometheusText {
-    /// Starts a metric. Its samples follow.
+    /// Writes the `HELP` and `TYPE` lines of a metric, which must come before its samples.
     fn metric(&mut self, name: &str, kind: &str, help: &str) {
         self.write(format_args!("# HELP {name} {help}\n# TYPE {name} {kind}\n"));
     }
@@ -45,7 +45,8 @@ impl PrometheusText {
     }
 }
 
-/// Renders all metrics. `leads` says whether this node is the Raft leader.
+/// Renders the metrics that a Nacos server also has, under their Nacos names and in the text format of Prometheus, so
+/// that dashboards made for Nacos work. `leads` says whether this node is the Raft leader.
 pub fn render(metrics: &Metrics, stats: &Stats, connections: usize, leads: bool) -> String {
     let mut page = PrometheusText(String::new());
     page.metric("nacos_monitor", "gauge", "Numbers by module and name");

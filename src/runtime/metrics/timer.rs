@@ -47,17 +47,19 @@ impl Timer {
         self.windows[0].add(one);
     }
 
-    /// All durations since the start.
+    /// The count, sum and maximum of all durations since the timer was created.
     pub(super) fn all(&self) -> Sum {
         self.all
     }
 
-    /// The durations since the last call.
+    /// Returns the count, sum and maximum of the durations since the last call, and resets them. The results of `all`
+    /// and `lately` are not affected.
     pub(super) fn take(&mut self) -> Sum {
         std::mem::take(&mut self.untaken)
     }
 
-    /// The durations of the last one to two minutes.
+    /// The count, sum and maximum of the durations of the last one to two minutes: the current window and the window
+    /// before it.
     pub(super) fn lately(&mut self, now: Instant) -> Sum {
         self.rotate_windows(now);
         let [mut sum, before] = self.windows;

@@ -17,7 +17,7 @@ use tokio::{
 
 use crate::probe::error::ProbeError;
 
-/// The IP address of an instance. None if it has a host name.
+/// Parses the host of an instance as an IP address, with or without brackets. `None` if the host is a name.
 pub(super) fn ip(host: &str) -> Option<IpAddr> {
     host.trim_matches(['[', ']']).parse().ok()
 }
@@ -62,7 +62,9 @@ fn lookup_error(error: &io::Error) -> ProbeError {
     }
 }
 
-/// Connects to the first of the addresses that accepts. `bare` means that nothing will be sent, as in a TCP probe.
+/// Tries the addresses one after the other, and returns the first connection that succeeds, or else the error of the
+/// last address. `bare` means that nothing will be sent, as in a TCP probe; Linux then hides the connection from the
+/// instance's application.
 pub(super) async fn first(addresses: &[SocketAddr], bare: bool) -> Result<TcpStream, ProbeError> {
     let mut last = ProbeError::soft("lookup: the host name has no address");
     for address in addresses {

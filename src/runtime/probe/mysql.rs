@@ -53,6 +53,7 @@ struct Conversation {
     next: u8,
 }
 
+/// Converts an I/O error on the connection to MySQL into a failure of the instance or of this node.
 fn failed(error: &std::io::Error) -> ProbeError {
     ProbeError::of("MySQL", error)
 }
@@ -78,7 +79,8 @@ fn refused(packet: &[u8], greeted: bool) -> ProbeError {
 }
 
 impl Conversation {
-    /// Reads one packet and returns its payload, which is never empty.
+    /// Reads one packet and returns its payload, which is never empty. An empty packet, or a packet above
+    /// `PACKET_BYTES`, fails the probe as a violation of the protocol.
     async fn read(&mut self) -> Result<Vec<u8>, ProbeError> {
         let mut head = [0; 4];
         self.stream.read_exact(&mut head).await.map_err(|error| failed(&error))?;
@@ -249,7 +251,8 @@ async fn log_in(
     Err(unreadable(()).into())
 }
 
-/// Sends a query and reads its result. As in Nacos, a query for `read_only` fails if the server is read-only.
+/// Sends `command` as a query, and fails if the server answers with an error. Reads at most `PACKETS` packets of the
+/// rows. As in Nacos, a query that contains `read_only` also fails if a row ends with the value `ON` or `1`.
 async fn query(server: &mut Conversation, command: &str) -> Result<(), ProbeError> {
     server.command(QUERY, command).await?;
     let first = server.read().await?;

@@ -97,7 +97,8 @@ impl SettingSources {
         value.map(GivenValue::parse).transpose().map_err(|fault| self.error(name, &fault))
     }
 
-    /// Refuses a value outside of its range.
+    /// Fails if the `value` of the setting `name` is outside of `range`. The error names the range, and the flag,
+    /// variable or file that the value came from.
     pub(super) fn check<T: PartialOrd + Display>(
         &self,
         name: &str,

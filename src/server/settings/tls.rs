@@ -54,7 +54,9 @@ pub(super) struct RawTlsFiles {
 }
 
 impl TlsSettings {
-    /// The settings for TLS, or `None` if it is off. An error names the wrong setting and what is wrong with it.
+    /// Checks that the TLS settings for clients fit together, and combines them, without reading the files. `None` if
+    /// TLS is off. Without a `mode`, a certificate means that clients with and without TLS are accepted. An error names
+    /// the wrong setting and what is wrong with it.
     pub(super) fn new(
         files: RawTlsFiles,
         mode: Option<TlsMode>,

@@ -43,7 +43,7 @@ impl Problem {
         }
     }
 
-    /// What is wrong, and what to do.
+    /// The text for the log that tells the operator what is wrong, and what to do.
     fn advice(self) -> &'static str {
         match self {
             Self::PlainHttp => {
@@ -69,7 +69,8 @@ impl Problem {
         }
     }
 
-    /// Logs the problem of a client, unless it was logged lately.
+    /// Logs a warning with advice that the client at `peer` cannot connect. `logged` limits this to once an hour for
+    /// each IP address and problem, so that clients that retry cannot flood the log.
     pub(super) fn report(self, logged: &LogLimit, peer: SocketAddr, error: Option<&io::Error>) {
         let client = peer.ip().to_canonical();
         if logged.allows(client.into(), (client, self)) {

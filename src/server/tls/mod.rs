@@ -75,7 +75,8 @@ impl ClientTls {
         Ok(Some((tls, watch)))
     }
 
-    /// Uses a renewed certificate for new connections. The others stay open.
+    /// Uses a renewed certificate for new connections, and leaves open connections alone. After an error the old
+    /// certificate stays in use.
     fn renew(&self, credentials: &TlsCredentials) -> Result<(), TlsError> {
         *self.current.write() = acceptor(&self.settings, credentials)?;
         Ok(())

@@ -33,7 +33,7 @@ pub(super) enum Port {
 }
 
 impl Port {
-    /// Who checks the certificate, in the log and in metrics.
+    /// The label for this certificate in the log and in metrics, which names those who check it: `clients` or `nodes`.
     fn users(&self) -> &'static str {
         match self {
             Self::Clients { .. } => "clients",
@@ -52,7 +52,8 @@ impl Port {
     }
 }
 
-/// Loads the certificate for connections between nodes.
+/// Loads the certificate for connections between nodes, and returns the TLS configuration with the watcher that reloads
+/// its files. Fails if the files are unreadable, or not usable between nodes.
 pub(crate) fn load_for_nodes(
     files: &TlsFiles,
     runtime: &Arc<Runtime>,

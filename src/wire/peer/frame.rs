@@ -166,6 +166,8 @@ fn decode_heartbeat(heartbeat: &proto::Heartbeat) -> Result<Heartbeat, MessageEr
     })
 }
 
+/// Reads what a heartbeat says about a member that this node cannot reach. Fails for an overlong address, or an
+/// incarnation without a node id.
 fn decode_gossip(gossip: &proto::MemberGossip) -> Result<MemberGossip, MessageError> {
     let incarnation = gossip.incarnation.map(|incarnation| decode_incarnation(Some(incarnation))).transpose()?;
     Ok(MemberGossip { address: text("an address", &gossip.address)?, incarnation, is_relayed: gossip.is_relayed })
@@ -194,6 +196,7 @@ fn decode_digest(digest: &proto::Digest) -> Result<Digest, MessageError> {
     Ok(Digest { number: digest.number, buckets: buckets.iter().map(bucket).collect() })
 }
 
+/// Converts the ids, versions and hashes of the publications in one digest bucket to protobuf.
 fn encode_bucket(contents: &BucketContents) -> proto::BucketContents {
     let entry = |(id, version, hash): &(PublicationId, Version, u64)| proto::BucketEntry {
         id: Some(encode_id(id)),

@@ -9,6 +9,7 @@ use crate::{
     proto::peer as proto,
 };
 
+/// Converts a probe result, with the instance that it is about, to protobuf for other nodes.
 pub(super) fn encode_status(reported: &InstanceHealth) -> proto::HealthStatus {
     let InstanceHealth { publication, address, status } = reported;
     proto::HealthStatus {

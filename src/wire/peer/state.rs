@@ -52,6 +52,7 @@ pub(super) fn decode_version(version: Option<proto::Version>) -> Result<Version,
     Ok(Version { time: SteadyTime(version.time), heard: HybridTime(version.heard), node: decode_node(node) })
 }
 
+/// Converts the id of a publication, which is its client and its service, to protobuf.
 pub(super) fn encode_id(id: &PublicationId) -> proto::PublicationId {
     proto::PublicationId { client: id.client.as_str().into(), service: Some(encode_service(&id.service)) }
 }

@@ -72,13 +72,15 @@ impl Grpc {
         }
     }
 
-    /// Whether this is a gRPC request.
+    /// Whether the `Content-Type` of a request is that of gRPC. The server uses this to tell gRPC calls from requests
+    /// of the HTTP API.
     pub fn is_grpc<B>(request: &Request<B>) -> bool {
         let content_type = request.headers().get(hyper::header::CONTENT_TYPE);
         content_type.is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"))
     }
 
-    /// Answers one gRPC call that came on `connection`.
+    /// Answers one gRPC call that came on `connection`: a unary Nacos request, or a call that opens a stream for
+    /// pushes, xDS or a watch. This is the entrance to all gRPC services.
     pub async fn call(&self, mut request: Request<Incoming>, connection: &Arc<Connection>) -> Response<Body> {
         if request.uri().path() == "/Request/request" {
             return self.call_unary(request, connection).await;
@@ -136,6 +138,7 @@ impl Grpc {
     }
 }
 
+/// Unwraps the result of a generated tonic server, whose error type has no values. Never panics.
 fn infallible<T>(result: Result<T, std::convert::Infallible>) -> T {
     result.unwrap_or_else(|never| match never {})
 }

@@ -279,8 +279,9 @@ impl UnaryService {
         self.read(|runtime| runtime.reader().available().map(drop)).await
     }
 
-    /// Reads from the node. If the node is still catching up with the cluster, this waits for up to [`CATCHING_UP`]. It
-    /// usually takes less than a second, and not every program tries again after an error.
+    /// Runs the read `ask` on the node. If it fails because the node is still catching up with Raft, this waits for up
+    /// to [`CATCHING_UP`] and runs `ask` once more. Catching up usually takes less than a second, and not every program
+    /// tries again after an error.
     pub(crate) async fn read<T>(&self, ask: impl Fn(&Runtime) -> Result<T, NodeError>) -> Result<T, NodeError> {
         let mut answer = ask(self.connections.runtime());
         if let Err(NodeError::Recovering) = answer {
@@ -291,7 +292,8 @@ impl UnaryService {
         answer
     }
 
-    /// Changes the ephemeral instances that this connection publishes for a service.
+    /// Changes the ephemeral instances that this connection publishes for a service. After a pause of the node, it
+    /// first waits until the client has shown that it is still connected, because the request may be stale.
     async fn write(
         &self,
         connection: &Connection,
@@ -355,7 +357,8 @@ pub(super) fn failed(failure: GroupError) -> RequestError {
     }
 }
 
-/// The error when a client cannot get the list of a service.
+/// Converts the engine's error for a query or a subscription to a Nacos error. If the list of instances is too long for
+/// the client `reader`, the text also says how to shorten it.
 fn unlisted(rejection: &NodeError, reader: &Connection, service: &ServiceKey) -> RequestError {
     match rejection {
         NodeError::TooLong(list) => {

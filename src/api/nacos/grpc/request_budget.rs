@@ -71,15 +71,16 @@ impl Grpc {
     }
 }
 
-/// Whether the message that starts with these bytes is longer than the limit, or says that it is.
+/// Whether the gRPC message that starts with these bytes exceeds `limits::MESSAGE_BYTES`, by the length in its prefix
+/// or by the bytes received so far.
 fn is_too_long(begin: &[u8]) -> bool {
     begin.split_first_chunk::<PREFIX>().is_some_and(|([_, length @ ..], rest)| {
         rest.len().max(u32::from_be_bytes(*length) as usize) > limits::MESSAGE_BYTES
     })
 }
 
-/// The metadata of the message that starts with these bytes. Empty if it is not at the start, where all clients write
-/// it.
+/// Decodes the Nacos metadata (request type and headers) from the first bytes of a gRPC message, before the rest has
+/// arrived. Empty if it is incomplete, or is not the first field, where all clients write it.
 fn metadata(begin: &[u8]) -> Metadata {
     let read = || {
         let mut rest = begin.get(PREFIX..)?;
@@ -93,7 +94,8 @@ fn metadata(begin: &[u8]) -> Metadata {
 /// Field number of the metadata in a `Payload`.
 const METADATA_FIELD: u32 = 2;
 
-/// A message with this type and no body.
+/// Encodes a gRPC message with the Nacos request type `kind` and no body. It replaces a request for which there is no
+/// memory, so that the refusal can still have the response type that the client expects.
 fn empty_message(kind: String) -> Bytes {
     let payload = Payload { metadata: Some(Metadata { r#type: kind, ..Metadata::default() }), body: None };
     let length = payload.encoded_len() as u32;

@@ -10,12 +10,12 @@ pub(crate) fn method_not_found(path: &str) -> Status {
     Status::unimplemented(format!("Method not found: {}", path.trim_start_matches('/')))
 }
 
-/// The request cannot be decoded.
+/// The `UNKNOWN` status with which Nacos answers a gRPC message that cannot be read or decoded.
 pub(crate) fn unreadable() -> Status {
     Status::unknown("Application error processing RPC")
 }
 
-/// Refuses clients while the node is loading. They then try another node.
+/// Fails with the status `UNAVAILABLE` if `phase` says that the node is loading, so that the client tries another node.
 pub(crate) fn refused_in(phase: Phase) -> Result<(), Status> {
     match phase {
         Phase::Loading => Err(Status::unavailable("the node is loading")),

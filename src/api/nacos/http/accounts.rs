@@ -128,7 +128,8 @@ impl NacosCall<'_> {
     }
 }
 
-/// The response to a change. The v1 API has its own wrapper.
+/// The response to a successful change of users, roles or permissions, with `text` as its data. The v1 API wraps it in
+/// a `RestResult`.
 fn done(version: ApiVersion, text: &str) -> NacosAnswer {
     match version {
         V1 => NacosAnswer::bare(&super::answer::rest(&text.into())),
@@ -141,7 +142,8 @@ fn propose(call: &NacosCall<'_>, operation: AccessOperation, text: &str) -> Next
     NextStep::propose_for(Proposal::Access(operation), done(call.version, text))
 }
 
-/// Checks a user's password, and answers with an access token.
+/// Checks a user's password, and answers with an access token. While authentication is not enforced, a failed login
+/// gets a placeholder token instead of an error, so that the client still works.
 fn login(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let user = call.single("username", "String")?.to_owned();
     let password = call.single("password", "String")?.to_owned();
@@ -179,6 +181,7 @@ fn with_password(
     })))
 }
 
+/// Creates the user in `username` through Raft, with the hash of `password`.
 fn create_user(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let user = call.name("username")?;
     let password = call.single("password", "String")?;
@@ -192,6 +195,7 @@ fn set_password(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     with_password(call, user, password, AccessOperation::SetPassword, "update user ok!")
 }
 
+/// Deletes the user in `username` through Raft, and with it that user's roles.
 fn delete_user(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let user = call.single("username", "String")?;
     Ok(propose(call, AccessOperation::DeleteUser(user.into()), "delete user ok!"))

@@ -36,12 +36,12 @@ pub(super) enum NacosAnswer {
 }
 
 impl NacosAnswer {
-    /// Data that the v2 and v3 APIs wrap.
+    /// Encodes `data` as a JSON result. The v1 API sends it as it is, and v2 and v3 wrap it with `code` and `message`.
     pub(super) fn of(data: &impl Serialize) -> Self {
         Self::Data(encoded(data))
     }
 
-    /// JSON that no version wraps.
+    /// Encodes `data` as a JSON result that all API versions send as it is, without a wrapper.
     pub(super) fn bare(data: &impl Serialize) -> Self {
         Self::Bare(encoded(data))
     }
@@ -51,17 +51,18 @@ impl NacosAnswer {
         Self::of(data).into()
     }
 
-    /// Data in the wrapper that some v1 operations use (Nacos `RestResult`).
+    /// Ends a handler with `data` in the wrapper `{"code": 200, …}` that some v1 operations use (Nacos `RestResult`).
     pub(super) fn rest(data: &Value) -> NextStep {
         Self::bare(&rest(data)).into()
     }
 
-    /// Data that the v1 API wraps in a `RestResult`, and the others as usual.
+    /// Ends a handler with `data` in the wrapper of this API version: a `RestResult` in v1, and the usual wrapper with
+    /// code 0 in v2 and v3.
     pub(super) fn wrapped(version: ApiVersion, data: &Value) -> NextStep {
         if version == ApiVersion::V1 { Self::rest(data) } else { Self::json(data) }
     }
 
-    /// The response in this version of the API.
+    /// Converts the result to the HTTP response of this API version, with status 200.
     pub(super) fn render(self, version: ApiVersion) -> Response {
         match (self, version) {
             (NacosAnswer::Done, ApiVersion::V1) => text("ok".into()),
@@ -83,7 +84,7 @@ pub(super) fn rest(data: &Value) -> Value {
     json!({"code": 200, "message": null, "data": data})
 }
 
-/// Adds the headers that describe the content of a config.
+/// Adds the headers from which Nacos clients learn a config's format, MD5, time of change, data key and gray release.
 fn described(config: &Config, response: Response) -> Response {
     let modified = httpdate::fmt_http_date(UNIX_EPOCH + Duration::from_millis(config.changed.at));
     let headers = [
@@ -98,15 +99,17 @@ fn described(config: &Config, response: Response) -> Response {
     (AppendHeaders(headers.into_iter().filter_map(|(name, value)| Some((name, value?)))), response).into_response()
 }
 
+/// Serializes `data` as JSON. Panics if that fails, which the types of responses never cause.
 fn encoded(data: &impl Serialize) -> Bytes {
     serde_json::to_vec(data).expect("own types have text keys and finite numbers").into()
 }
 
-/// Wraps JSON for the v2 and v3 APIs.
+/// Puts encoded JSON into the success wrapper of the v2 and v3 APIs: `{"code":0,"message":"success","data":…}`.
 fn enveloped(data: &[u8]) -> Bytes {
     [br#"{"code":0,"message":"success","data":"#, data, b"}"].concat().into()
 }
 
+/// A successful response with a plain text body.
 fn text(body: Cow<'static, str>) -> Response {
     ([(CONTENT_TYPE, "text/plain;charset=UTF-8")], body).into_response()
 }

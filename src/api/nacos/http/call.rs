@@ -30,7 +30,7 @@ pub(super) struct NacosCall<'a> {
 }
 
 impl<'a> NacosCall<'a> {
-    /// The request to `route`.
+    /// Wraps a request to `route`, so that its handler reads the parameters by the rules of this API version.
     pub(super) fn new(context: &'a Context, route: &Route, version: ApiVersion) -> Self {
         let Context { api, params, principal, .. } = context;
         let reads = route.method.reads();
@@ -98,12 +98,14 @@ impl<'a> NacosCall<'a> {
         self.params.get(name).ok_or(NacosError::MissingSingle { name, kind })
     }
 
-    /// A required parameter that may be empty, with the error text of operations on namespaces and nodes.
+    /// The untrimmed value of a required parameter, which may be empty. If it is absent, the error has the text that
+    /// Nacos uses in operations on namespaces and nodes.
     pub(super) fn present(&self, name: &str) -> Result<&'a str, NacosError> {
         self.params.get(name).ok_or_else(|| NacosError::lacking(name))
     }
 
-    /// Group and name of the service. A group in `serviceName` has priority over `groupName`.
+    /// The group and the name of the request's service, not validated. A group in `serviceName` (`group@@name`) has
+    /// priority over `groupName`.
     fn names(&self) -> (&str, &str) {
         let name = self.params.text("serviceName");
         name.split_once("@@").unwrap_or((self.params.text("groupName"), name))
@@ -136,7 +138,8 @@ impl<'a> NacosCall<'a> {
         self.service()
     }
 
-    /// Like [`NacosCall::service`], for operations whose v2 API requires `group@@name`.
+    /// Parses and validates the request's service like [`NacosCall::service`], but in the v2 API fails unless
+    /// `serviceName` has the form `group@@name`.
     pub(super) fn grouped_service(&self) -> Result<ServiceKey, NacosError> {
         let given = self.params.text("serviceName");
         if self.version == ApiVersion::V2 && !given.trim().is_empty() && !given.contains("@@") {
@@ -165,21 +168,23 @@ impl<'a> NacosCall<'a> {
         Ok((ip, port(given)?))
     }
 
-    /// IP and port, for operations where both are optional.
+    /// Validates and returns the optional parameters `ip` and `port`, by which lists of clients are filtered.
     pub(super) fn any_address(&self) -> Result<(Option<&str>, Option<u16>), NacosError> {
         let ip = self.given("ip");
         check_param(ParamName::Ip, ip.unwrap_or_default())?;
         Ok((ip, self.given("port").map(port).transpose()?))
     }
 
-    /// The cluster of an instance, if it is given. Only the v1 API accepts the short name `cluster`.
+    /// Validates and returns the parameter `clusterName`. `None` if it is missing or blank. Only the v1 API also
+    /// accepts the short name `cluster`.
     pub(super) fn given_cluster(&self) -> Result<Option<&'a str>, NacosError> {
         let names: &[&str] =
             if self.version == ApiVersion::V1 { &["clusterName", "cluster"] } else { &["clusterName"] };
         names.iter().find_map(|name| self.given(name)).map(|given| self.legal_clusters(given)).transpose()
     }
 
-    /// The cluster of an instance, or the default cluster.
+    /// Validates and returns the cluster of an instance in the parameter `clusterName`, or the default cluster if the
+    /// request names none.
     pub(super) fn cluster(&self) -> Result<&'a str, NacosError> {
         Ok(self.given_cluster()?.unwrap_or(DEFAULT_CLUSTER))
     }
@@ -273,7 +278,8 @@ impl<'a> NacosCall<'a> {
         Ok(instance)
     }
 
-    /// The instance that a registration describes, and the client that it belongs to.
+    /// Builds and validates the instance that a registration describes. Also returns the id of its HTTP client, which
+    /// is the instance's `ip:port`.
     pub(super) fn instance(&self) -> Result<(ClientId, Box<Instance>), NacosError> {
         let mut instance = self.settings()?;
         instance.healthy = self.flag("healthy", true)?;
@@ -290,7 +296,7 @@ fn not_grouped() -> NacosError {
     NacosError::validation("Param 'serviceName' is illegal, it should be format as 'groupName@@serviceName'")
 }
 
-/// Parses a port.
+/// Parses a port. Fails unless it is a number from 0 to 65535.
 pub(super) fn port(given: &str) -> Result<u16, ParamError> {
     check_port(given.parse().map_err(|_| ParamError::Port)?)
 }

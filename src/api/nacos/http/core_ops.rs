@@ -123,7 +123,8 @@ fn ids(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     })
 }
 
-/// Sets the level of a logger on this node, from a JSON body or from parameters.
+/// Sets the level of a logger on this node, from a JSON body or from parameters. An unknown logger or level changes
+/// nothing, but the request still succeeds.
 fn log(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let body = json_body::read(call)?;
     let text = |name| json_body::text(call, body.as_ref(), name).filter(|text| !text.is_empty());

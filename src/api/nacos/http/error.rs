@@ -58,7 +58,7 @@ pub(super) enum NacosError {
 }
 
 impl NacosError {
-    /// A parameter cannot be read or has an invalid value.
+    /// The error with status 400 for a parameter that cannot be read or has an invalid value.
     pub(super) fn validation(text: impl std::fmt::Display) -> Self {
         Self::Refused(StatusCode::BAD_REQUEST, 20_002, "parameter validate error", text.to_string())
     }
@@ -68,100 +68,108 @@ impl NacosError {
         given.parse().map_err(|_| Self::validation(format!("For input string: \"{given}\"")))
     }
 
-    /// The weight is out of range.
+    /// The error with status 400 for an instance whose weight is not from 0 to 10,000.
     pub(super) fn weight() -> Self {
         let text = "instance format invalid: The weights range from 0.0 to 10000.0";
         Self::Refused(StatusCode::BAD_REQUEST, 21_001, "weight error", text.into())
     }
 
-    /// A wrong request for which Nacos has no special code.
+    /// The error with status 400 for a wrong request for which Nacos has no special code. It gets the general code
+    /// 30000.
     pub(super) fn bad_request(text: impl Into<String>) -> Self {
         Self::Refused(StatusCode::BAD_REQUEST, 30_000, "server error", text.into())
     }
 
-    /// An error that Nacos reports as an internal error.
+    /// The error with status 500, for failures that Nacos reports as internal errors.
     pub(super) fn server_error(text: String) -> Self {
         Self::Refused(StatusCode::INTERNAL_SERVER_ERROR, 30_000, "server error", text)
     }
 
-    /// The node is loading.
+    /// The error with status 503 while the node is loading or catching up, with the text of a Nacos server that is
+    /// starting.
     pub(super) fn starting() -> Self {
         Self::unavailable(STARTING.into())
     }
 
-    /// The operation is not possible at the moment. The caller may try again.
+    /// The error with status 503 for an operation that is not possible at the moment. The caller may try again.
     pub(super) fn unavailable(text: String) -> Self {
         Self::Refused(StatusCode::SERVICE_UNAVAILABLE, 30_000, "server error", text)
     }
 
-    /// The instance is invalid.
+    /// The error with status 400 and the Nacos code "instance error": an instance is invalid, or its service does not
+    /// exist.
     pub(super) fn instance(text: String) -> Self {
         Self::Refused(StatusCode::BAD_REQUEST, 21_004, "instance error", text)
     }
 
-    /// The selector is invalid.
+    /// The error with status 400 for an invalid selector of a service.
     pub(super) fn selector(text: String) -> Self {
         Self::Refused(StatusCode::BAD_REQUEST, 21_006, "selector error", text)
     }
 
-    /// The service does not exist.
+    /// The error for a service that does not exist. It has status 400, not 404.
     pub(super) fn no_service(text: String) -> Self {
         Self::Refused(StatusCode::BAD_REQUEST, 21_008, "service not exist", text)
     }
 
-    /// The service does not exist, in operations of the console.
+    /// The error with status 404 for a service that does not exist, in the console API of Nacos.
     pub(super) fn no_console_service(text: String) -> Self {
         Self::Refused(StatusCode::NOT_FOUND, 21_008, "service not exist", text)
     }
 
-    /// The metadata is neither a flat JSON object nor a list of pairs. Nacos answers this with status 500.
+    /// The error with status 400 for metadata that is neither a flat JSON object nor a list of pairs. Nacos itself
+    /// answers this with status 500.
     pub(super) fn metadata(given: &str) -> Self {
         let text = format!("metadata format incorrect:{given}");
         Self::Refused(StatusCode::BAD_REQUEST, 21_002, "instance metadata error", text)
     }
 
-    /// The requested instance or client does not exist.
+    /// The error with status 404 and the Nacos code "resource not found", for a missing instance, client, config or
+    /// history entry.
     pub(super) fn not_found(text: impl Into<String>) -> Self {
         Self::Refused(StatusCode::NOT_FOUND, 20_004, "resource not found", text.into())
     }
 
-    /// The requested service or cluster does not exist, in operations for operators.
+    /// The error with status 404 and the general code 30000, for a missing service or cluster in operations for
+    /// operators.
     pub(super) fn absent(text: impl Into<String>) -> Self {
         Self::Refused(StatusCode::NOT_FOUND, 30_000, "server error", text.into())
     }
 
-    /// The service does not exist, in operations for operators.
+    /// The error with status 404 and the general code 30000, for a missing service in operations for operators.
     pub(super) fn absent_service(service: &ServiceKey) -> Self {
         Self::absent(format!("service {} is not found!", service.grouped()))
     }
 
-    /// The namespace does not exist.
+    /// The error with status 404 for a namespace that does not exist.
     pub(super) fn no_namespace(id: &str) -> Self {
         let text = format!("namespaceId [ {id} ] not exist");
         Self::Refused(StatusCode::NOT_FOUND, 22_001, "namespace not exist", text)
     }
 
-    /// The node state in the request is invalid.
+    /// The error with status 400 when the list of nodes is filtered by a state that Nacos does not have.
     pub(super) fn illegal_state(given: &str) -> Self {
         Self::Refused(StatusCode::BAD_REQUEST, 23_000, "illegal state", format!("Illegal state: {given}"))
     }
 
-    /// A required value is missing.
+    /// The error with status 400 and the Nacos code "parameter missing", with a text of the caller's choice.
     pub(super) fn parameter_missing(text: impl Into<String>) -> Self {
         Self::Refused(StatusCode::BAD_REQUEST, 10_000, "parameter missing", text.into())
     }
 
-    /// A required parameter is missing, in operations on namespaces and nodes.
+    /// The error with status 400 for the missing parameter `name`, with the text that Nacos uses in operations on
+    /// namespaces and nodes.
     pub(super) fn lacking(name: &str) -> Self {
         Self::parameter_missing(format!("required parameter '{name}' is missing"))
     }
 
-    /// Roster does not support this operation.
+    /// The error with status 400 for a feature of Nacos that Roster does not support.
     pub(super) fn disabled(text: &str) -> Self {
         Self::Refused(StatusCode::BAD_REQUEST, 40_001, "API function disabled.", text.into())
     }
 
-    /// The response in this version of the API.
+    /// Converts the error to the HTTP response of this API version: mostly plain text in v1, and JSON with the Nacos
+    /// code in v2 and v3. A few errors get status 200, as in Nacos.
     pub(super) fn render(self, version: ApiVersion) -> Response {
         let v1 = version == ApiVersion::V1;
         match self {
@@ -279,6 +287,7 @@ impl From<NodeError> for NacosError {
     }
 }
 
+/// The response of the v2 and v3 APIs, with status 400, for a namespace that is invalid for the reason `why`.
 fn illegal_namespace(why: &str) -> Response {
     enveloped(StatusCode::BAD_REQUEST, 22_000, "illegal namespace", Some(why))
 }

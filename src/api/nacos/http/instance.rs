@@ -149,6 +149,7 @@ fn console_deregister(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     Ok(deregister_persistent(service, ip, port))
 }
 
+/// Builds the step that proposes to Raft to remove the persistent instance at `ip` and `port`, and then answers `ok`.
 fn deregister_persistent(service: ServiceKey, ip: &str, port: u16) -> NextStep {
     NextStep::propose(Proposal::Instance(PersistentOperation::Deregister { service, ip: ip.into(), port }))
 }
@@ -238,7 +239,7 @@ pub(super) struct PublishedInstance {
 }
 
 impl PublishedInstance {
-    /// All instances of a service, in the order of lists.
+    /// Copies the instances of a service as operators see them, including disabled ones, each with its client.
     pub(super) fn all(view: &ServiceView) -> Vec<Self> {
         let visible = view.visible();
         visible.map(|(client, instance)| Self { client: client.clone(), instance: instance.into_owned() }).collect()

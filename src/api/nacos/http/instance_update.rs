@@ -157,7 +157,8 @@ fn batch(call: &NacosCall<'_>, metadata: fn(Metadata) -> AmendedMetadata) -> Res
     Ok(NextStep::propose_for(proposal, NacosAnswer::of(&json!({"updated": updated}))))
 }
 
-/// Reads the list of instances to change. An empty result means all instances. The port may be a number or a string.
+/// Parses the parameter `instances`, a JSON array with the addresses of the instances to change. An empty result means
+/// all instances. The port may be a number or a string. Fails if any entry is malformed.
 fn wanted(given: &str) -> Result<Vec<Address>, NacosError> {
     if given.trim().is_empty() {
         return Ok(Vec::new());

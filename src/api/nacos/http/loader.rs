@@ -102,7 +102,8 @@ fn summary(nodes: &[(CompactString, ConnectionsAnswer)], members: usize) -> Valu
     })
 }
 
-/// Asks all clients of this node beyond the number `count` to reconnect elsewhere.
+/// Asks clients of this node to reconnect, so that `count` of them stay. They go to `redirectAddress`, or to a node of
+/// their choice. Does not wait until they have moved.
 fn reload(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let given = call.single("count", "Integer")?;
     let count = NacosError::parsed(given.trim())?;
@@ -110,14 +111,16 @@ fn reload(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     Ok(done(call.version).into())
 }
 
-/// Asks the client with `connectionId` to reconnect elsewhere.
+/// Asks the client with `connectionId` to reconnect to `redirectAddress`, or to a node of its choice. Answers with
+/// success even if this node has no such connection.
 fn reload_one(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let id = call.single("connectionId", "String")?;
     call.api.connections.reset(&ClientId::from(id), target(call)?);
     Ok(done(call.version).into())
 }
 
-/// Moves clients away from all nodes that are more than `loaderFactor` above the average number of connections.
+/// Makes all nodes that are more than `loaderFactor` above the average number of connections ask their surplus clients
+/// to move. Does not wait for the clients. Fails with status 503 if a node that is not down is silent or not ready.
 fn balance(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     // The maintainer SDK uses the second name.
     let factor = ["loaderFactor", "loaderFactorStr"].into_iter().find_map(|name| call.given(name));
@@ -130,7 +133,8 @@ fn balance(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     }))
 }
 
-/// Host and port of the node that clients shall connect to, if the request names one.
+/// Parses `redirectAddress` into the host and port of the node that clients shall connect to. `None` if it is missing,
+/// and an error if it is not `host:port`.
 fn target<'a>(call: &'a NacosCall<'_>) -> Result<Option<(&'a str, &'a str)>, NacosError> {
     let Some(given) = call.given("redirectAddress") else { return Ok(None) };
     let parts = given.rsplit_once(':').filter(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok());

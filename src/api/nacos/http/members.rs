@@ -73,20 +73,23 @@ struct NacosMember {
 }
 
 impl NacosCall<'_> {
+    /// The wall-clock time, in milliseconds since 1970.
     fn now(&self) -> Millis {
         self.api.connections.runtime().clock().now().wall
     }
 
+    /// This node, with the state that lists of nodes show for it.
     fn this_member(&self) -> NacosMember {
         NacosMember::this(&self.api.cluster(), self.now())
     }
 
+    /// All nodes of the cluster as this node sees them, including itself, sorted by address.
     fn members(&self) -> Vec<NacosMember> {
         members(&self.api.cluster(), &self.api.connections.runtime().members(), self.now())
     }
 }
 
-/// All nodes, sorted by address.
+/// Describes this node and the `others` for the Nacos list of nodes, sorted by address.
 fn members(cluster: &Cluster, others: &[MemberDetail], now: Millis) -> Vec<NacosMember> {
     let mut all: Vec<NacosMember> = others.iter().map(|other| NacosMember::other(other, now)).collect();
     all.push(NacosMember::this(cluster, now));
@@ -122,7 +125,7 @@ impl NacosMember {
         Self { address: detail.peer.address.clone(), state: state(detail.peer.state, detail.peer.phase), refreshed }
     }
 
-    /// The node as JSON. `raft` is the result of [`raft_groups`].
+    /// The node in the JSON form of a Nacos `Member`. `raft` is the status of the Raft group, from [`raft_groups`].
     fn shown(&self, version: ApiVersion, raft: &Value) -> Value {
         let (host, port) = host_and_port(&self.address);
         json!({
@@ -162,7 +165,8 @@ fn raft_groups(status: &Status) -> Value {
     GROUPS.iter().map(|name| ((*name).to_owned(), group.clone())).collect::<Map<_, _>>().into()
 }
 
-/// An error in the wrapper of the v1 API, with status 200.
+/// Ends a handler with an error that only the body reports, as `code` and `message` of a Nacos `RestResult`. The HTTP
+/// status is 200.
 pub(super) fn rest_fault(code: u16, message: &str) -> NextStep {
     NacosAnswer::bare(&json!({"code": code, "message": message, "data": null})).into()
 }

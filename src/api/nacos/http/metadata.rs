@@ -6,7 +6,8 @@ use serde_json::{Map, Value};
 
 use crate::nacos::http::NacosError;
 
-/// Parses metadata of at most `max_bytes` bytes.
+/// Parses metadata that is a flat JSON object or pairs `k=v,k2=v2`. An empty text and `null` give no entries. Fails if
+/// the text is malformed, or if the metadata takes more than `max_bytes` bytes.
 pub(super) fn parse(given: &str, max_bytes: usize) -> Result<Metadata, NacosError> {
     let pairs = match given {
         "" | "null" => Some(Metadata::default()),

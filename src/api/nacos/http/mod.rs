@@ -127,7 +127,8 @@ pub(crate) fn is_enabled(route: &Route, settings: &HttpSettings) -> bool {
     settings.prometheus_discovery || !route.path.starts_with(prometheus::ROOT)
 }
 
-/// Runs an operation, and encodes its result for this version of the API.
+/// Runs a Nacos operation to its end, and converts its result or its error to the HTTP response of this API version. A
+/// denied request gets the same refusal in all versions, unless it is a login.
 pub(crate) async fn respond(context: &Context, route: &Route, version: ApiVersion, operation: &Operation) -> Response {
     match perform(NacosCall::new(context, route, version), operation).await {
         Ok(answer) => answer.render(version),

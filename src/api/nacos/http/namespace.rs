@@ -153,13 +153,15 @@ fn propose(operation: NamespaceOperation) -> NextStep {
 }
 
 impl NacosCall<'_> {
-    /// Looks up a namespace that an operator has created.
+    /// Looks up a namespace that an operator has created. Fails if the sender is not authorized for the server as a
+    /// whole. Also fails while this node may lack committed changes, so that no namespace is wrongly reported missing.
     fn namespace(&self, id: &str) -> Result<Option<Namespace>, NacosError> {
         Ok(self.context.reader()?.namespaces()?.get(id).cloned())
     }
 
-    /// Checks the id or name of a namespace with the rules of Nacos' parameter filter, on routes where Nacos uses that
-    /// filter.
+    /// Validates `given`, the value of the parameter `name`, with the rules of Nacos' parameter filter for ids and
+    /// names of namespaces, and returns it. Other parameters, and routes on which Nacos does not use that filter, pass
+    /// unchecked.
     fn checked<'b>(&self, name: &str, given: &'b str) -> Result<&'b str, NacosError> {
         let rule = match name {
             "namespaceId" | "customNamespaceId" => Some(model::ParamName::Namespace),
@@ -179,12 +181,13 @@ impl NacosCall<'_> {
     }
 }
 
+/// Whether `id` names the default namespace. The v1 and v2 APIs use an empty id for it.
 fn is_default(id: &str) -> bool {
     id.is_empty() || id == DEFAULT_NAMESPACE
 }
 
-/// Checks the id of a new namespace. On most routes [`NacosCall::checked`] has refused invalid ids before, with another
-/// text.
+/// Checks the length and the characters of a new namespace's id, and returns the id. On most routes
+/// [`NacosCall::checked`] has refused invalid ids before, with another text.
 fn legal_id(id: &str) -> Result<&str, NacosError> {
     if id.chars().count() > limits::NAMESPACE_V3 {
         return Err(NacosError::IllegalNamespace(format!("too long namespaceId, over {}", limits::NAMESPACE_V3)));

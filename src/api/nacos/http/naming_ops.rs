@@ -88,7 +88,7 @@ fn pushes(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     Ok(NacosAnswer::json(&all))
 }
 
-/// Sets the level of a logger on this node.
+/// Sets the level of a logger on this node. An unknown logger or level changes nothing, but the response is still `ok`.
 fn log(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let logger = call.single("logName", "String")?;
     let level = call.single("logLevel", "String")?;

@@ -72,7 +72,8 @@ pub(crate) struct Operation {
 }
 
 impl Operation {
-    /// An operation without parameters and errors.
+    /// An operation that `run` handles. It declares no parameters and no error statuses yet: `params` and `faults` add
+    /// them.
     pub(super) const fn new(id: OperationId, run: fn(&NacosCall<'_>) -> Result<NextStep, NacosError>) -> Self {
         Self { id, params: &[], faults: &[], run }
     }
@@ -87,7 +88,8 @@ impl Operation {
         Self { faults, ..self }
     }
 
-    /// Whether the response is a page of a list.
+    /// Whether the operation has the parameter `pageSize`. Such operations run one at a time, so that large pages do
+    /// not starve other requests.
     pub(super) fn is_paged(&self) -> bool {
         self.params.iter().any(|param| param.name == "pageSize")
     }

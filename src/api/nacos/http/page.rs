@@ -25,7 +25,7 @@ impl PageRange {
         start..start.saturating_add(self.size)
     }
 
-    /// The entries of this page.
+    /// Keeps only this page's entries of the whole list `all`. Empty if the page lies beyond the end.
     pub(super) fn of<T>(self, all: Vec<T>) -> Vec<T> {
         all.into_iter().skip(self.range().start).take(self.size).collect()
     }

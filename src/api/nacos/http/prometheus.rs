@@ -74,6 +74,7 @@ fn is_label_char(c: char) -> bool {
     c.is_ascii_alphanumeric() || c == '_'
 }
 
+/// Whether Prometheus accepts this as a label name: ASCII letters, digits and `_`, not empty, and with no digit first.
 fn is_label_name(name: &str) -> bool {
     name.starts_with(|c: char| !c.is_ascii_digit()) && name.chars().all(is_label_char)
 }

@@ -152,7 +152,8 @@ fn selector_types(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     Ok(NacosAnswer::wrapped(call.version, &json!(wire::SELECTOR_TYPES)))
 }
 
-/// A proposal to change the settings of a service, with the response `ok`.
+/// Builds the step that proposes a change of a service, a cluster or an instance's overrides to Raft, and then answers
+/// `ok`.
 pub(super) fn propose(operation: MetadataOperation) -> NextStep {
     NextStep::propose(Proposal::Metadata(operation))
 }
@@ -169,8 +170,8 @@ impl NacosCall<'_> {
         CheckerJson::new(&cluster.checker, cluster.pace).with_secrets(self.principal.is_admin())
     }
 
-    /// The protection threshold, 0 if it is missing. As in Nacos, it may be out of range. If not `strict`, invalid
-    /// numbers become 0, as in the v1 API.
+    /// Parses the parameter `protectThreshold`, 0 if it is missing. As in Nacos, it need not be between 0 and 1, but
+    /// infinity and NaN are errors. A text that is no number is an error if `strict`, and otherwise counts as 0.
     fn threshold(&self, strict: bool) -> Result<f64, NacosError> {
         match self.given("protectThreshold").map_or(Ok(0.0), NacosError::parsed::<f64>) {
             Ok(threshold) if threshold.is_finite() => Ok(threshold),
@@ -189,7 +190,8 @@ impl NacosCall<'_> {
         })
     }
 
-    /// The selector, which may be percent-encoded twice. Consoles send `null` for no selector.
+    /// Parses the parameter `selector` of a service, which may be percent-encoded twice. An empty text means no
+    /// selector, and so does the `null` that consoles send.
     fn selector(&self) -> Result<Selector, NacosError> {
         let given = self.params.text("selector").trim();
         if matches!(given, "" | "null") {

@@ -44,7 +44,8 @@ impl NacosCall<'_> {
         Ok(ip.map(|ip| ip.to_canonical()).filter(is_one_machine).filter(is_own).zip(port).map(SocketAddr::from))
     }
 
-    /// Agent and application of the caller.
+    /// The sender's SDK and application, which lists of subscribers show. The parameter `app` has priority over the
+    /// headers.
     pub(super) fn attributes(&self) -> Attributes {
         let app = self.params.get("app").filter(|app| !app.is_empty());
         Attributes::new(&self.context.caller.agent, app.unwrap_or(&self.context.caller.app))

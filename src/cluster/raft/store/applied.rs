@@ -51,6 +51,7 @@ struct PendingWrites {
     meta: Option<SnapshotMeta>,
 }
 
+/// The database key of the stored batch of changes (step) that ends with the log entry `index`. Keys sort by index.
 fn step_key(index: u64) -> Vec<u8> {
     [&[STEP][..], &index.to_be_bytes()].concat()
 }
@@ -99,7 +100,8 @@ impl AppliedStore {
         self.disk.write(Tree::State, record::new_records([(step_key(last.index), compress(&step).into())]))
     }
 
-    /// Returns when everything that was written to the disk before is durable.
+    /// Syncs the database, and returns when all earlier writes to it are durable, including those of the log. Changes
+    /// that are still buffered in memory are not written.
     pub(crate) async fn settle(&self) -> Result<(), StoreError> {
         disk::barrier(&*self.disk).await
     }

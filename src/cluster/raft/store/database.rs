@@ -62,7 +62,9 @@ pub(super) struct Database {
 }
 
 impl Database {
-    /// Opens the store in a directory, or creates one if the directory is missing or empty.
+    /// Opens the store in a directory, or creates one if the directory is missing or empty. Fails if the store is
+    /// damaged or has another format, and with `Stuck` if sled makes no progress for `timeout`. Blocks while it reads
+    /// the whole database.
     pub(super) fn open(dir: &Path, timeout: Duration) -> Result<Self, StoreError> {
         let beside = durable::beside(dir);
         // An earlier process did not finish creating the store.
@@ -126,7 +128,8 @@ fn is_empty(dir: &Path) -> Result<bool, StoreError> {
     }
 }
 
-/// Creates an empty store beside the final directory, and renames it.
+/// Creates an empty store in the temporary directory `beside`, and renames that to `dir`. So a crash never leaves a
+/// half-created store in `dir`.
 fn make(dir: &Path, beside: &Path, timeout: Duration) -> Result<(), StoreError> {
     let path = beside.join(DATABASE_NAME);
     for part in [&path, &beside.join(SNAPSHOTS_NAME)] {
@@ -176,6 +179,7 @@ fn check_format(dir: &Path) -> Result<(), StoreError> {
     }
 }
 
+/// Atomically writes the file `format` with the store's format number and a checksum, which each later start checks.
 fn write_format(dir: &Path) -> Result<(), StoreError> {
     files::replace(dir, FORMAT_NAME, |file| {
         let crc = crc32fast::hash(&[FORMAT]).to_be_bytes();
@@ -255,7 +259,8 @@ fn open_unlocked(path: &Path) -> Result<sled::Db, sled::Error> {
     config.open()
 }
 
-/// Decides whether an error of sled means a failed disk or damaged data.
+/// Converts an error of sled into `StoreError::Io` if the disk has failed, and otherwise into `StoreError::Damaged`.
+/// Truncated or invalid data counts as damage.
 fn failed(dir: &Path, error: sled::Error) -> StoreError {
     match error {
         sled::Error::Io(cause)

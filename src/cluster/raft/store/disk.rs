@@ -39,26 +39,30 @@ pub(super) trait Disk: Send + Sync + 'static {
 
     fn get(&self, tree: Tree, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError>;
 
-    /// Visits the keys from `from` on. Stops at `before` if that is given.
+    /// Calls `each` with the keys and values of `tree` in the order of the keys, from `from` up to but excluding
+    /// `before`. Stops early if `each` breaks.
     fn scan(&self, tree: Tree, from: &[u8], before: Option<&[u8]>, each: ScanCallback<'_>) -> Result<(), StoreError>;
 
     /// Requests a sync of all earlier writes, and calls `done` with its result. The future completes when the request
     /// is queued, not when it is done, and waits if the queue is full.
     fn barrier(&self, done: BarrierCallback) -> BoxFuture<'static, ()>;
 
-    /// Stores a value outside the trees. Durable when this returns. It shows later whether the trees lost data.
+    /// Replaces the witness: a copy of the vote and of the end of the log, kept outside the trees, by which a later
+    /// start notices that the trees have lost data. Durable when this returns.
     fn witness(&self, bytes: &[u8]) -> Result<(), StoreError>;
 
     /// The last value of [`witness`](Self::witness). Empty if there is none.
     fn witnessed(&self) -> Result<Vec<u8>, StoreError>;
 }
 
-/// Ends when everything that was written before is durable. The future does not keep the disk open.
+/// Requests a sync of the disk. The future completes when all earlier writes are durable, or fails with the error of
+/// the sync. It does not keep the disk open.
 pub(super) fn barrier(disk: &dyn Disk) -> impl Future<Output = Result<(), StoreError>> + Send + use<> {
     barrier_then(disk, || Ok(()))
 }
 
-/// Like [`barrier`], and then runs `work` on the thread that may block.
+/// Requests a sync of the disk, and runs `work` once all earlier writes are durable, on a thread that may block. The
+/// future has the result of `work`. If the sync fails, `work` does not run.
 pub(super) fn barrier_then<F>(disk: &dyn Disk, work: F) -> impl Future<Output = Result<(), StoreError>> + Send + use<F>
 where
     F: FnOnce() -> Result<(), StoreError> + Send + 'static,

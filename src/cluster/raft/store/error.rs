@@ -109,7 +109,8 @@ impl FirstError {
         self.0.get().map_or(Ok(()), |why| Err(StoreError::Broken(why.clone())))
     }
 
-    /// Does `work` unless the store is broken. If `work` fails or panics, the store is broken.
+    /// Runs a store operation, unless an earlier one has failed. An error or a panic of `work` is returned as an error
+    /// and remembered, so that all later operations fail with `Broken`.
     pub(super) fn guard<T>(&self, dir: &Path, work: impl FnOnce() -> Result<T, StoreError>) -> Result<T, StoreError> {
         self.check()?;
         // After a panic the state of the database is unknown, but the rest of the node can go on.
@@ -120,7 +121,7 @@ impl FirstError {
     }
 }
 
-/// The error for a panic of the database.
+/// Converts a caught panic of sled into `StoreError::Damaged`, because sled answers damaged data with a panic.
 pub(super) fn panicked(dir: &Path, panic: &(dyn Any + Send)) -> StoreError {
     let text = panic.downcast_ref::<String>().map(String::as_str);
     let text = text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("no reason given");

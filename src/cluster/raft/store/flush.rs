@@ -18,7 +18,9 @@ pub(super) struct Flusher {
 }
 
 impl Flusher {
-    /// Starts the thread. `barrier` must return when everything that was written before is durable.
+    /// Starts the thread that syncs the database. It calls `barrier` once for all callbacks that wait in the queue, and
+    /// gives each the result. `barrier` must return when all earlier writes are durable. Its first failure is recorded
+    /// in `broken`, and fails all later syncs.
     pub(super) fn start(
         dir: PathBuf,
         broken: FirstError,

@@ -109,7 +109,8 @@ impl Tail {
         }
     }
 
-    /// Removes the entries from index `end` on. `last` is the entry before it.
+    /// Forgets the entries from index `end` on, in memory only, and counts the truncation so that concurrent readers
+    /// read again. `last` is the entry before `end`.
     fn truncate(&mut self, end: u64, last: Option<LogId>) {
         self.truncations += 1;
         self.sizes.drop_newest(self.meta.end().saturating_sub(end));
@@ -192,12 +193,14 @@ impl LogStore {
         tail.meta.end() - tail.sizes.count_within(bytes)
     }
 
-    /// Returns when the log has grown by a megabyte. For one caller only.
+    /// Waits until the log has grown by a megabyte, so that compaction can check whether a snapshot is due. Wakes only
+    /// one waiting task.
     pub(crate) async fn grown(&self) {
         self.inner.grown.notified().await;
     }
 
-    /// Keeps the witness file close behind the log. Returns only if the disk fails.
+    /// Updates the witness file shortly after the log has changed, so that the next start notices if the database has
+    /// lost entries. Returns only if the disk fails.
     pub(crate) async fn maintain_witness(&self) -> StoreError {
         let mut flushes = self.inner.durable.subscribe();
         loop {
@@ -326,7 +329,8 @@ impl LogStore {
         self.inner.disk.dir()
     }
 
-    /// Deletes some purged entries. Returns whether there were any.
+    /// Deletes from the disk one batch of the entries that are marked as purged, because deleting all at once would
+    /// delay Raft. Returns whether it deleted any: call it again until it returns false.
     pub(super) fn delete_some_purged(&self) -> Result<bool, StoreError> {
         let end = self.inner.tail.lock().meta.purged.map_or(0, |purged| purged.index + 1);
         runs::purge(&*self.inner.disk, end)
@@ -407,12 +411,14 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         self.clone()
     }
 
+    /// Stores the vote, and returns when it is durable and recorded in the witness file.
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
         self.set(VOTE, encode_vote(vote).encode_to_vec().into())?;
         self.inner.tail.lock().meta.vote = Some(*vote);
         Ok(self.update_witness().await?)
     }
 
+    /// Stores the id of the last committed entry, without a sync. A restart applies the log up to the stored id.
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
         if let Some(id) = committed {
             self.set(COMMITTED, encode_entry_id(&id))?;
@@ -425,6 +431,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         Ok(self.inner.tail.lock().meta.committed)
     }
 
+    /// Writes entries to the log, where they can be read at once, and queues a sync. `callback` is told when they are
+    /// durable.
     async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> Result<(), io::Error>
     where
         I: IntoIterator<Item = Entry> + OptionalSend,
@@ -447,6 +455,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         Ok(())
     }
 
+    /// Deletes the entries after `last_log_id`, or all for `None`. Sets the witness file back first, so that a later
+    /// start does not take the deletion for lost data.
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> Result<(), io::Error> {
         let end = last_log_id.map_or(0, |last| last.index + 1);
         let (known, first) = {
@@ -474,6 +484,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         Ok(())
     }
 
+    /// Marks the entries up to and including `log_id` as purged. A background task deletes them from the disk once that
+    /// record is durable.
     async fn purge(&mut self, log_id: LogId) -> Result<(), io::Error> {
         self.set(PURGED, encode_entry_id(&log_id))?;
         let end = {

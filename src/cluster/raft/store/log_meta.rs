@@ -33,7 +33,8 @@ pub(crate) struct LogMeta {
 }
 
 impl LogMeta {
-    /// The last entry, purged or not.
+    /// The id of the last log entry, or of the last purged entry if the log is empty. `None` if there never was an
+    /// entry.
     pub(crate) fn last(&self) -> Option<LogId> {
         self.entries.map(|(_, last)| last).or(self.purged)
     }
@@ -48,6 +49,7 @@ pub(super) fn encode_entry_id(id: &LogId) -> Bytes {
     encode_log_id(id).encode_to_vec().into()
 }
 
+/// Reads the log id that is stored under a metadata key such as `COMMITTED` or `PURGED`. `None` if none is stored.
 fn read_entry_id(disk: &dyn Disk, key: &[u8]) -> Result<Option<LogId>, StoreError> {
     let Some(bytes) = record::read(disk, Tree::Meta, key)? else { return Ok(None) };
     let id = proto::LogId::decode(bytes).map_err(|error| StoreError::damaged(disk.dir(), error))?;

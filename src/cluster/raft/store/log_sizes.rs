@@ -11,6 +11,7 @@ pub(super) struct LogSizes {
 }
 
 impl LogSizes {
+    /// Records the size of an entry that was appended to the log.
     pub(super) fn push(&mut self, bytes: usize) {
         self.starts.push_back(self.total);
         self.total += bytes as u64;

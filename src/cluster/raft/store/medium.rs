@@ -27,6 +27,8 @@ pub(crate) trait Medium: Send + Sync {
 pub(crate) struct OnDisk(pub(crate) PathBuf);
 
 impl Medium for OnDisk {
+    /// Opens or creates the store. First copies sled's file if the disk has room, because sled overwrites data behind a
+    /// damaged place. If opening fails, the copy stays for `roster cluster recover`; otherwise it is deleted.
     fn open(&self) -> Result<Store, StoreError> {
         // sled overwrites what follows a damaged place while it opens its file. So `salvage.rs` needs a copy from
         // before.

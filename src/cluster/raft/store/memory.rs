@@ -38,6 +38,8 @@ struct Contents {
 }
 
 impl Contents {
+    /// The contents of a fast, working disk on which `pairs` and the `witness` file are already durable. A disk starts
+    /// like this when it is new, and after a power cut.
     fn of(pairs: Pairs, witness: Vec<u8>) -> Self {
         let prefixes = VecDeque::from([pairs.clone()]);
         Self { pairs, written: 0, durable: 0, prefixes, witness, slowness: Duration::ZERO, full: false }
@@ -67,7 +69,7 @@ impl MemoryDisk {
         self.contents.lock().slowness = slowness;
     }
 
-    /// Lets all later barriers fail.
+    /// Simulates a full disk: all later barriers fail.
     pub(crate) fn fill(&self) {
         self.contents.lock().full = true;
     }
@@ -85,6 +87,7 @@ impl MemoryDisk {
         Self::with(Contents { slowness, ..Contents::of(left, contents.witness.clone()) })
     }
 
+    /// Finishes a barrier: the first `written` batches now survive a power cut. Fails if the disk is full or broken.
     fn settle(&self, written: u64) -> Result<(), StoreError> {
         self.broken.guard(self.dir(), || {
             let mut contents = self.contents.lock();

@@ -115,7 +115,8 @@ impl Store {
         self.log.clone()
     }
 
-    /// The state machine, as openraft uses it. There must be only one at a time.
+    /// Creates the state machine through which openraft applies committed entries to this store. `listener` gets all
+    /// applied changes. There must be only one state machine at a time.
     pub fn state_machine(&self, listener: Arc<dyn ChangeListener>) -> StateMachine {
         let log = self.log.clone();
         let applied = self.applied.clone();
@@ -127,7 +128,7 @@ impl Store {
         self.shared.clone()
     }
 
-    /// The directory of snapshots.
+    /// A shared handle for reading, writing and receiving the snapshots of this store.
     pub fn snapshots(&self) -> Snapshots {
         self.snapshots.clone()
     }
@@ -138,7 +139,7 @@ impl Store {
         disk::barrier(&*self.disk).await
     }
 
-    /// The value that was stored under a name.
+    /// Reads the value that `put_value` has stored under `name`. `None` if there is none.
     pub(crate) fn value(&self, name: &str) -> Result<Option<Bytes>, StoreError> {
         record::read(&*self.disk, Tree::Meta, &value_key(name))
     }

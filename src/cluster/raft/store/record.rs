@@ -21,8 +21,8 @@ pub(super) const PART: usize = 4_096 - HEAD;
 /// A key and its new value. None deletes the record.
 pub(super) type SealedRecord = (Vec<u8>, Option<Bytes>);
 
-/// The database key of a part. Keys of the same length keep their order, and no record can be taken for a part of
-/// another.
+/// The database key of part number `part` of the record `key`. It begins with the length of `key`, so the parts of
+/// different records never mix, and record keys of the same length keep their order.
 pub(super) fn part_key(key: &[u8], part: u32) -> Vec<u8> {
     let length = u32::try_from(key.len()).expect("keys are short");
     [&length.to_be_bytes(), key, &part.to_be_bytes()].concat()
@@ -37,7 +37,8 @@ pub(super) fn checksum(key: &[u8], rest: &[u8]) -> u32 {
     crc.finalize()
 }
 
-/// Encodes a part. `parts` is the number of parts of the whole record.
+/// Builds the database value for one part of a record: the format, a checksum that also covers the part's database
+/// `key`, the number of `parts` of the whole record, and the content.
 fn seal(key: &[u8], parts: u32, content: &[u8]) -> Vec<u8> {
     let mut sealed = Vec::with_capacity(HEAD + content.len());
     sealed.extend([FORMAT, 0, 0, 0, 0]);
@@ -48,7 +49,8 @@ fn seal(key: &[u8], parts: u32, content: &[u8]) -> Vec<u8> {
     sealed
 }
 
-/// Decodes a part: the number of parts of the whole record, and the content of this one.
+/// Verifies a stored part of a record, and returns the number of parts of the whole record and the content of this
+/// part. Fails if the part has another format, is cut off, or has a wrong checksum.
 fn unseal<'a>(disk: &dyn Disk, key: &[u8], sealed: &'a [u8]) -> Result<(u32, &'a [u8]), StoreError> {
     let damaged = |what: &str| StoreError::damaged(disk.dir(), format!("{what} (key {})", hex(key)));
     match sealed.first() {
@@ -68,7 +70,8 @@ fn hex(key: &[u8]) -> String {
     key.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Appends the parts of a value to `changes`. Returns how many there are.
+/// Splits the record `key` with this `value` into parts with checksums, and appends their database writes to `changes`.
+/// Returns the number of parts, which is at least 1.
 fn add(changes: &mut Vec<DiskWrite>, key: &[u8], value: &[u8]) -> u32 {
     let parts = u32::try_from(value.len().div_ceil(PART).max(1)).expect("values are short");
     for part in 0..parts {
@@ -81,7 +84,8 @@ fn add(changes: &mut Vec<DiskWrite>, key: &[u8], value: &[u8]) -> u32 {
     parts
 }
 
-/// The database changes that write records whose keys do not exist yet.
+/// Builds the database changes that store these records, without writing them. The keys must not exist yet, because
+/// leftover parts of an older value would not be deleted.
 pub(super) fn new_records(records: impl IntoIterator<Item = (Vec<u8>, Bytes)>) -> Vec<DiskWrite> {
     let mut changes = Vec::new();
     for (key, value) in records {
@@ -110,7 +114,7 @@ pub(super) fn write(
     disk.write(tree, changes)
 }
 
-/// Reads a record.
+/// Reads the record `key`, and joins its parts. `None` if it does not exist. Fails if a part is missing or damaged.
 pub(super) fn read(disk: &dyn Disk, tree: Tree, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
     let mut found = None;
     for_each(disk, tree, key, None, &mut |known, value| {
@@ -128,8 +132,8 @@ pub(super) fn read_short(disk: &dyn Disk, tree: Tree, key: &[u8]) -> Result<Opti
     Ok((parts == 1).then(|| Bytes::copy_from_slice(content)))
 }
 
-/// The last key between two keys, both included. Reads no values, because a record that is being deleted may lack some
-/// parts.
+/// The highest key of a record from `from` to `to`, both included. `None` if there is none. Checks no values, because a
+/// record that is being deleted may lack some parts.
 pub(super) fn last_key(disk: &dyn Disk, tree: Tree, from: &[u8], to: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
     let mut last = None;
     disk.scan(tree, &part_key(from, 0), Some(&part_key(to, 1)), &mut |key, _| {
@@ -141,8 +145,9 @@ pub(super) fn last_key(disk: &dyn Disk, tree: Tree, from: &[u8], to: &[u8]) -> R
     Ok(last)
 }
 
-/// Visits the records from key `from` on. Stops at `before` if that is given. All keys in the range must have the same
-/// length.
+/// Calls `visit` with the key and the whole value of each record, in the order of the keys, from `from` up to but
+/// excluding `before`. Stops early if `visit` breaks. Fails if a part is missing or damaged. All keys in the range must
+/// have the same length.
 pub(super) fn for_each(
     disk: &dyn Disk,
     tree: Tree,

@@ -49,12 +49,14 @@ impl EntryRun {
     }
 }
 
+/// The key of the run whose first entry has this log index. It is big endian, so that keys sort by index.
 fn key(index: u64) -> Vec<u8> {
     index.to_be_bytes().to_vec()
 }
 
-/// Appends entries to the log. Each run is a write of its own: large batches are slow, and an append that was not
-/// acknowledged may be lost in part. Returns the size of each entry.
+/// Writes entries to the log on disk without a sync, packed into runs of several entries. Returns the size of each
+/// entry in bytes. Each run is a write of its own, because large batches are slow; so a crash may keep only the first
+/// runs.
 pub(super) fn append(disk: &dyn Disk, entries: &[Entry]) -> Result<Vec<usize>, StoreError> {
     let Some(first) = entries.first() else { return Ok(Vec::new()) };
     let mut run = EntryRun::begin(first.log_id.index);
@@ -111,8 +113,8 @@ pub(super) fn for_each(
     ended
 }
 
-/// Deletes the entries from index `from` on. `known` is the end of the log. Deletes from the end, so that there is
-/// never a gap.
+/// Deletes the log entries from index `from` on, without a sync, and shortens the run that contains `from`. `known` is
+/// the index after the last entry. Deletes from the end, so that a crash never leaves a gap.
 pub(super) fn truncate(disk: &dyn Disk, from: u64, known: u64) -> Result<(), StoreError> {
     let mut to = known;
     while to > from {
@@ -145,7 +147,8 @@ fn run_containing(disk: &dyn Disk, index: u64) -> Result<Option<(Vec<u8>, proto:
     Ok((index < end).then_some((name, run)))
 }
 
-/// Decodes a run: its entries and their sizes.
+/// Decodes the record with the key `name` into its log entries, each with its size in bytes. Fails as damaged unless
+/// their indexes count up from the index in the key.
 fn decode_run(disk: &dyn Disk, name: &[u8], value: Bytes) -> Result<Vec<(usize, Entry)>, StoreError> {
     let first = index_of(disk, name)?;
     let damaged = |what: String| StoreError::damaged(disk.dir(), format!("entry {first} of the log: {what}"));

@@ -51,7 +51,8 @@ impl SalvagedState {
         self.applied.meta.last_log_id.map_or(0, |last| last.index + 1)
     }
 
-    /// Notes that all entries before `index` are lost, unless they are applied.
+    /// Records the log entries after the last applied one and before `index` as lost, if there are any. Does not change
+    /// the applied state.
     fn skip_to(&mut self, index: u64) {
         if self.next_index() < index {
             self.lost.push(self.next_index()..index);
@@ -94,7 +95,8 @@ pub(crate) fn salvage(dir: &Path) -> io::Result<SalvagedState> {
     Ok(saved)
 }
 
-/// Appends the content of a file, with zeros for bad sectors.
+/// Reads the file at `path`, and appends its content to `bytes`. Unreadable sectors become zeros, so that the rest can
+/// still be salvaged.
 fn append_readable(path: &Path, bytes: &mut Vec<u8>) -> io::Result<()> {
     const SECTOR: usize = 4_096;
     let file = File::open(path)?;
@@ -147,11 +149,13 @@ impl<'a> PartCandidate<'a> {
     }
 }
 
+/// The database key of part number `part` of the run whose first entry has the log index `index`.
 fn log_key(index: u64, part: u32) -> Vec<u8> {
     part_key(&index.to_be_bytes(), part)
 }
 
-/// The [`PartCandidate::key_residue`] of a part with this key and so many bytes of content.
+/// The value that `PartCandidate::key_residue` has for an intact part with the database key `key` and `length` bytes of
+/// content. The later parts of a long log entry are looked up by this value.
 fn expected_residue(key: &[u8], length: usize) -> u32 {
     let any = vec![0; 4 + length];
     checksum(key, &any) ^ checksum(&log_key(0, 0), &any)

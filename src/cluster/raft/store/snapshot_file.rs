@@ -26,7 +26,8 @@ const LONGEST: usize = 64 << 20;
 /// A block is full with so many bytes of pairs.
 const BLOCK_BYTES: usize = 1 << 16;
 
-/// Writes a state, the log entry that it ends with, and the members at that point.
+/// Writes `state` to `out` in the compressed format of snapshots and backups, with a checksum at the end. `meta` has
+/// the last applied log entry and the members at that point. Does not sync.
 pub fn write(out: &mut impl Write, state: &State, meta: &SnapshotMeta) -> io::Result<()> {
     // The checksum is computed behind the buffer, because that is faster for many short writes.
     let mut out = io::BufWriter::with_capacity(1 << 16, ChecksumWriter { inner: out, crc: crc32fast::Hasher::new() });
@@ -52,7 +53,8 @@ pub fn write(out: &mut impl Write, state: &State, meta: &SnapshotMeta) -> io::Re
     inner.write_all(&crc.finalize().to_be_bytes())
 }
 
-/// Reads a snapshot of `size` bytes. `from` is its name in error messages.
+/// Decodes and verifies a snapshot of `size` bytes. Returns its state, and its last log entry with the members. Fails
+/// if it is damaged, has another format, or needs a newer release. `from` is its name in error messages.
 pub(crate) fn read(from: &str, input: impl Read, size: u64) -> Result<(State, SnapshotMeta), StoreError> {
     let refused = |what: String| StoreError::Snapshot { from: from.to_owned(), what };
     let Some(left) = size.checked_sub(4) else { return Err(refused("it is cut off".into())) };

@@ -66,7 +66,8 @@ impl SnapshotData {
         snapshot_file::is_intact(SnapshotReader { data: self, offset: 0 }, self.size).unwrap_or(false)
     }
 
-    /// Reads the whole snapshot. `name` is its name in error messages.
+    /// Decodes and verifies the whole snapshot, which blocks on the disk. Fails if it is damaged, or this release
+    /// cannot read it. `name` is its name in error messages.
     pub(crate) fn load(&self, name: &str) -> Result<(State, SnapshotMeta), StoreError> {
         snapshot_file::read(name, SnapshotReader { data: self, offset: 0 }, self.size)
     }
@@ -104,7 +105,7 @@ impl IncomingSnapshot {
         self.file.write_all(bytes)
     }
 
-    /// To be called when all bytes have arrived. They are checked when the snapshot is installed.
+    /// Ends the reception, and returns the file for reading. Does not check that the snapshot is complete and intact.
     pub fn finish(self) -> SnapshotData {
         SnapshotData { file: Arc::new(self.file), size: self.size }
     }
@@ -159,7 +160,8 @@ impl Snapshots {
         self.inner.newest.lock().clone()
     }
 
-    /// Writes a snapshot unless there is one that is as new. Returns the newest one, which is durable.
+    /// Writes a snapshot of `state` on another thread, unless an existing snapshot is at least as new, and deletes all
+    /// but the two newest. Returns the newest snapshot, which is durable and may be newer than `meta`.
     pub(crate) async fn write(&self, state: State, meta: SnapshotMeta) -> io::Result<(SnapshotMeta, SnapshotData)> {
         let snapshots = self.clone();
         let turn = self.inner.writing.clone().lock_owned().await;
@@ -225,7 +227,8 @@ pub(super) fn names(dir: &Path) -> io::Result<Vec<String>> {
     Ok(names)
 }
 
-/// Reads a snapshot file.
+/// Reads and verifies a snapshot or backup file, which blocks on the disk. Returns its state, and its last log entry
+/// with the members. Fails if the file is damaged, or this release cannot read it.
 pub fn read_snapshot(path: &Path) -> Result<(State, SnapshotMeta), StoreError> {
     let data = SnapshotData::open(path).map_err(|cause| StoreError::io(path, cause))?;
     data.load(&path.display().to_string())

@@ -116,7 +116,8 @@ pub(super) fn export(call: &NacosCall<'_>, format: IndexFormat) -> Result<NextSt
     }))
 }
 
-/// Publishes the configs of an uploaded zip in a namespace, and answers with a report.
+/// Publishes the configs of an uploaded zip in a namespace, and answers with a report. The parameter `policy` decides
+/// what happens to configs that exist already.
 pub(super) fn import(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let api = call.context.api.clone();
     let sender = call.sender("import")?;

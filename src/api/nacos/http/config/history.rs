@@ -43,7 +43,7 @@ pub(super) const PREVIOUS: Operation = Operation::new(OperationId::GetConfigVers
 
 pub(super) const BEFORE_AND_AFTER: Operation = Operation { run: before_and_after, ..ENTRY };
 
-/// All changes of the config that the request names, the newest first.
+/// Checks the sender's permission for the config that the request names, and returns its changes, the newest first.
 fn history(call: &NacosCall<'_>) -> Result<Vec<ConfigHistoryEntry>, NacosError> {
     Ok(call.api.config_history(&call.config_key(&[])?)?)
 }

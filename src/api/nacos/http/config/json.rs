@@ -14,7 +14,7 @@ pub(super) fn merged(mut object: Value, more: Value) -> Value {
     object
 }
 
-/// The id of a namespace. Before v3 that of the default namespace is empty.
+/// The id of a namespace as responses of this API version show it. In v1 and v2 the default namespace has an empty id.
 pub(super) fn namespace(id: &str, version: ApiVersion) -> &str {
     if id == DEFAULT_NAMESPACE && version != V3 { "" } else { id }
 }
@@ -52,7 +52,8 @@ pub(super) fn listed(config: &Config, version: ApiVersion, has_content: bool) ->
     merged(named(config.serial, config, version), more)
 }
 
-/// The attributes of a config. As in Nacos, the time and the user of its creation are those of its last change.
+/// The attributes of a config as JSON of this API version: format, description, tags, times and author. As in Nacos,
+/// the time and the user of its creation are those of its last change.
 pub(super) fn attributes(Config { attributes, changed, .. }: &Config, version: ApiVersion) -> Value {
     let all = json!({
         "type": attributes.format.name(),
@@ -69,7 +70,7 @@ pub(super) fn attributes(Config { attributes, changed, .. }: &Config, version: A
     }
 }
 
-/// A config with its content and its attributes.
+/// The full JSON form of a config in this API version, with its names, content and attributes.
 pub(super) fn detail(config: &Config, version: ApiVersion) -> Value {
     let content = json!({"content": config.content.text(), "encryptedDataKey": data_key(config)});
     merged(merged(listed(config, version, false), attributes(config, version)), content)

@@ -143,12 +143,14 @@ impl<'a> NacosCall<'a> {
         }
     }
 
-    /// The parameter `namespaceId` or its old name `tenant`. Empty if both are missing.
+    /// The parameter `namespaceId` or its old name `tenant`. Empty if both are missing. Fails if the request has two
+    /// different values, because it is then unclear which namespace is meant.
     fn config_namespace(&self) -> Result<&'a str, NacosError> {
         self.agreed(&[NAMESPACE.name, TENANT.name])
     }
 
-    /// The parameter `groupName` or its old name `group`. Empty if both are missing.
+    /// The parameter `groupName` or its old name `group`. Empty if both are missing. Fails if the request has two
+    /// different values, because it is then unclear which group is meant.
     fn config_group(&self) -> Result<&'a str, NacosError> {
         self.agreed(&[GROUP.name, OLD_GROUP.name])
     }
