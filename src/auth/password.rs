@@ -177,11 +177,12 @@ impl Passwords {
 }
 
 /// Releases the turn to hash, after work that `took` this long. If the node is saturated, a background task keeps the
-/// turn for three times as long (at most [`QUEUE_TIMEOUT`]), because hashing competes with the worker threads.
+/// turn for three times as long, because hashing competes with the worker threads. That pause is at most half of
+/// [`QUEUE_TIMEOUT`], so that one wrong password does not make the next caller time out.
 fn throttle(admission: &Admission, turn: Turn, took: Duration) {
     if admission.is_saturated() {
         tokio::spawn(async move {
-            tokio::time::sleep(QUEUE_TIMEOUT.min(took * 3)).await;
+            tokio::time::sleep((took * 3).min(QUEUE_TIMEOUT / 2)).await;
             drop(turn);
         });
     }

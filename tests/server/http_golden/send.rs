@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, fmt::Write as _, io};
 
 use axum::Router;
 use base64::{Engine, prelude::BASE64_STANDARD};
+use roster_auth::PasswordError;
 use serde_json::Value;
 
 use super::case::{Answer, Pairs, Placeholders, Request};
@@ -15,6 +16,8 @@ use crate::{
 /// The headers that were recorded.
 const HEADERS: [&str; 6] =
     ["content-type", "authorization", "location", "allow", "www-authenticate", "content-encoding"];
+
+const BUSY_RETRIES: usize = 30;
 
 /// The node to which requests are sent.
 #[derive(Clone)]
@@ -44,7 +47,7 @@ impl Target {
 
 /// Sends a request, and captures values from the response. A failed connection also counts as a response.
 pub async fn send(to: &Target, request: &Request, values: &mut Placeholders) -> Answer {
-    match to.send(&wire(request, values)).await {
+    match send_when_admitted(to, &wire(request, values)).await {
         Ok(answer) => {
             let text = String::from_utf8(answer.body.clone())
                 .unwrap_or_else(|fault| format!("base64:{}", BASE64_STANDARD.encode(fault.as_bytes())));
@@ -55,6 +58,19 @@ pub async fn send(to: &Target, request: &Request, values: &mut Placeholders) -> 
         }
         Err(fault) => Answer { body_kind: "error".into(), body: fault.to_string().into(), ..Answer::default() },
     }
+}
+
+/// Repeats a request that the node refused because other cases were hashing passwords. On a slow machine they can keep
+/// it waiting for too long. Such a refusal changes nothing, and comes only after the wait, so no pause is needed here.
+async fn send_when_admitted(to: &Target, request: &HttpRequest) -> io::Result<HttpAnswer> {
+    let busy = PasswordError::Busy.to_string();
+    for _ in 0..BUSY_RETRIES {
+        let answer = to.send(request).await?;
+        if !String::from_utf8_lossy(&answer.body).contains(&busy) {
+            return Ok(answer);
+        }
+    }
+    to.send(request).await
 }
 
 /// The request with values instead of placeholders.
