@@ -68,8 +68,11 @@ impl XdsSubscription {
         version: Option<u64>,
         again: bool,
     ) -> Result<(), TooManyNamesError> {
-        if !self.names.contains_key(&name) || again {
-            if self.names.len() >= limits::XDS_NAMES || self.name_bytes + name.len() > limits::XDS_NAME_BYTES {
+        let is_new = !self.names.contains_key(&name);
+        if is_new || again {
+            let is_full =
+                self.names.len() >= limits::XDS_NAMES || self.name_bytes + name.len() > limits::XDS_NAME_BYTES;
+            if is_new && is_full {
                 return Err(TooManyNamesError);
             }
             if self.names.insert(name.clone(), version).is_none() {
@@ -159,6 +162,14 @@ mod tests {
         assert!(set(&mut asked, "3", &["b"]).is_empty());
         assert_eq!(set(&mut asked, "3", &["a", "b"]), ["a"], "also if it is the same as before");
         assert_eq!(set(&mut asked, "", &["a", "b"]), ["a", "b"], "a new stream may repeat everything");
+    }
+
+    #[test]
+    fn a_full_subscription_may_repeat_its_names() {
+        let mut asked = XdsSubscription::default();
+        let name = CompactString::from("a".repeat(limits::XDS_NAME_BYTES));
+        assert!(asked.add(name.clone(), None, true).is_ok() && asked.add(name, None, true).is_ok());
+        assert!(asked.add("b".into(), None, true).is_err());
     }
 
     #[test]

@@ -259,7 +259,7 @@ impl DumpTables {
         }
         ensure!(["values", "value"].contains(&word(rest).as_str()), "line {at}: VALUES is missing");
         rest = &rest[1..];
-        let keeps_first = word(&statement[1..]) == "ignore";
+        let keeps_first = (1..=2).any(|position| word(&statement[position..]) == "ignore");
         loop {
             at = at.max(line(rest));
             let values = list(&mut rest).with_context(|| format!("line {at}: the row is incomplete"))?;

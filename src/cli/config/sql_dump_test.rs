@@ -49,6 +49,15 @@ fn gray_releases_and_tags_are_reported_once_for_each_table() {
 }
 
 #[test]
+fn insert_ignore_keeps_the_first_of_two_equal_configs() {
+    for modifiers in ["IGNORE", "LOW_PRIORITY IGNORE"] {
+        let dump = format!("INSERT {modifiers} INTO config_info (data_id, content) VALUES ('a', '1'), ('a', '2');");
+        let content = read(dump.as_bytes(), "public").expect("valid");
+        assert_eq!(content.configs[0].content.text(), "1", "{modifiers}");
+    }
+}
+
+#[test]
 fn a_broken_dump_names_its_line() {
     for (right, wrong, line) in [
         ("'yaml'),", "'yaml')", 5),

@@ -111,8 +111,11 @@ impl Segments {
             if ends >= oldest && self.all.iter().map(|segment| segment.bytes).sum::<u64>() <= self.settings.bytes {
                 break;
             }
-            fs::remove_file(path(&self.dir, begins))?;
-            self.all.pop_front();
+            match fs::remove_file(path(&self.dir, begins)) {
+                // An operator may have deleted the file to free the disk.
+                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+                _ => self.all.pop_front(),
+            };
         }
         Ok(())
     }
@@ -229,6 +232,19 @@ mod tests {
         assert_eq!(times(&segments, 3_000, 10_000).0, [2_000]);
         write(&mut segments, 9_000);
         assert!(segments.all.len() <= 2, "only the file of the last events is left");
+    }
+
+    #[test]
+    fn a_file_that_somebody_has_deleted_does_not_stop_the_retention() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let mut segments = Segments::open(dir.path().into(), SETTINGS).expect("opens");
+        for at in 1..=4_000 {
+            write(&mut segments, at);
+            if at == 2_000 {
+                fs::remove_file(path(dir.path(), segments.all[0].begins)).expect("exists");
+            }
+        }
+        assert!(bytes(dir.path()) <= SETTINGS.bytes, "{}", bytes(dir.path()));
     }
 
     #[test]
