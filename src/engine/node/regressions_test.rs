@@ -4,7 +4,7 @@ use roster_model::{ClientId, NodeId, Now, PublicationId, PublicationState, Tick,
 use roster_wire::peer::{Heartbeat, Message, Phase};
 
 use crate::node::{
-    Beat, Input, Membership, Node, Output, Reply, Write, WriteOperation,
+    Beat, Input, Membership, Node, NodeError, Output, Reply, Write, WriteOperation,
     merge_test::{OWNER, REPLICA, THIRD, deliver, replicated, state_at},
     nodes_test::{EPOCH, LEASE, Nodes, SETTINGS, address, key, one},
 };
@@ -51,6 +51,21 @@ fn a_delayed_write_has_the_version_of_its_arrival() {
     let write = Write { client: client.clone(), service: key("s"), what: WriteOperation::Register(one(80)), by: None };
     nodes.handle(OWNER, Input::Forwarded { valid: received..received + 3_000, write });
     assert_eq!(state_at(&mut nodes, OWNER, client).expect("is published").version.time, received);
+}
+
+/// Its caller has long given up, and may have deregistered the instance at another node.
+#[test]
+fn a_write_that_waited_too_long_is_refused() {
+    let mut nodes = Nodes::start(3);
+    let now = nodes.tick;
+    let received = node(&mut nodes, OWNER).steady_time(now);
+    nodes.pass(4_000);
+    let client = ClientId::address("10.0.0.1", 80);
+    let write = Write { client, service: key("s"), what: WriteOperation::Register(one(80)), by: None };
+    let now = nodes.now();
+    let reply = node(&mut nodes, OWNER).handle(now, Input::Forwarded { valid: received..received + 3_000, write });
+    assert!(matches!(reply, Err(NodeError::Late)));
+    assert_eq!(nodes.counts("s"), [0; 3]);
 }
 
 #[test]
