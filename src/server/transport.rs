@@ -16,7 +16,12 @@ use axum::{
     body::{Body, HttpBody},
 };
 use http_body_util::BodyExt;
-use hyper::{Request, Response, Version, body::Incoming, service::service_fn};
+use hyper::{
+    HeaderMap, Request, Response, Version,
+    body::Incoming,
+    header::{self, HeaderValue},
+    service::service_fn,
+};
 use hyper_util::{
     rt::{TokioIo, TokioTimer},
     server::conn::auto,
@@ -27,7 +32,7 @@ use roster_api::{
     nacos::grpc::Grpc,
 };
 use roster_bridge::Bridges;
-use roster_model::{CloseReason, Tick, limits};
+use roster_model::{CloseReason, Sdk, Tick, limits};
 use roster_runtime::{
     Party, Quota,
     admission::Admission,
@@ -86,6 +91,17 @@ struct ConnectionContext {
     until: AtomicU64,
     /// Each response to a caller without a login has a clone, until it is sent.
     unsent: Arc<()>,
+}
+
+/// Whether the node closes the connection after this request, because it comes directly from the Java SDK.
+///
+/// Java 1.4.8 sends its next heartbeat over any connection that is still open. If the network drops the packets to this
+/// node, that heartbeat waits 50 s for a response, and the instance expires. A new connection fails after 3 s instead,
+/// and the SDK then tries the next node. Heartbeats are 5 s apart, so they seldom found an open connection anyway.
+/// An HTTP proxy has its own timeouts, and keeps its connections.
+fn must_not_reuse_connection(headers: &HeaderMap) -> bool {
+    let agent = headers.get(header::USER_AGENT).and_then(|agent| agent.to_str().ok());
+    agent.is_some_and(|agent| Sdk::of(agent) == Sdk::Java) && !headers.contains_key("x-forwarded-for")
 }
 
 impl App {
@@ -216,6 +232,7 @@ impl App {
         let address = ClientAddress::resolve(shared.connection.peer().ip(), request.headers(), &self.trusted_proxies);
         request.extensions_mut().insert(address);
         request.extensions_mut().insert(shared.connection.clone());
+        let closes = is_plain && must_not_reuse_connection(request.headers());
         let request = if is_plain { ReadToEnd::wrap(request).map(Body::new) } else { request.map(Body::new) };
         let answer = |request| async { Ok(self.answer_http(request, address, &shared.connection).await) };
         let response = match &self.cors {
@@ -223,7 +240,10 @@ impl App {
             // The CORS layer also adds its headers to errors. Otherwise a web page could not read them.
             Some(cors) => cors.layer(tower_fn(answer)).oneshot(request).await,
         };
-        let response = response.unwrap_or_else(|never: Infallible| match never {});
+        let mut response = response.unwrap_or_else(|never: Infallible| match never {});
+        if closes {
+            response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+        }
         self.keep_open(shared, idle);
         if response.body().size_hint().exact().is_some() {
             return response;

@@ -237,6 +237,24 @@ async fn idle_connections_are_closed() {
     node.stop().await;
 }
 
+/// Java 1.4.8 sends its first heartbeat over the connection of its registration, if that is still open. With dropped
+/// packets it then waits 50 s before it tries another node (seen with `tests/clients/faults`).
+#[tokio::test]
+async fn the_java_sdk_cannot_reuse_a_direct_connection() {
+    let node = node_with_short_timeouts().await;
+    for (headers, closes) in [
+        ("User-Agent: Nacos-Java-Client:v1.4.8", true),
+        ("User-Agent: Nacos-Java-Client:v1.4.8\r\nX-Forwarded-For: 127.0.0.9", false),
+        ("User-Agent: curl/8.5.0", false),
+    ] {
+        let socket = open(&node, &format!("POST {REGISTER} HTTP/1.1\r\nHost: a\r\n{headers}\r\n\r\n")).await;
+        let (said, _) = cut_off(socket, b"").await;
+        assert!(said.starts_with("HTTP/1.1 "), "{said}");
+        assert_eq!(said.contains("connection: close"), closes, "{headers}: {said}");
+    }
+    node.stop().await;
+}
+
 #[tokio::test]
 async fn a_client_that_does_not_read_is_disconnected() {
     let node = node_with_short_timeouts().await;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use roster_model::{Millis, Tick};
 
-use super::AFTER_STALL_MILLIS;
+use super::activity::AFTER_STALL_MILLIS;
 use crate::{Party, admission::TrafficClass};
 
 /// Limit for the bytes that one turn reads. It is enough for any usual request.

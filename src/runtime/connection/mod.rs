@@ -7,6 +7,7 @@
 //!   that stays too slow is disconnected.
 //! - Nothing here waits for a client.
 
+mod activity;
 mod budget;
 mod idle_ejector;
 mod listen;
@@ -28,6 +29,7 @@ use std::{
     time::Duration,
 };
 
+use activity::ClientActivity;
 pub use budget::{BudgetError, ReadGuard, Reservation};
 use compact_str::CompactString;
 use hyper::http::uri::Authority;
@@ -44,11 +46,6 @@ pub use watches::{KeyWatch, KeyWatches};
 pub use xds_acks::DiscoveryReader;
 pub(crate) use xds_acks::DiscoveryReaders;
 
-/// SDKs send a health check at most 10 s after their last message. After a longer silence they may have given up the
-/// connection.
-const STALL_MILLIS: Millis = 11_000;
-/// If the path works again, the end of such a connection arrives within this time after the messages that were stuck.
-const AFTER_STALL_MILLIS: Millis = 5_000;
 /// How long an SDK may need to obey a `ConnectResetRequest`. It first connects elsewhere, which may run into timeouts.
 const RESET_MILLIS: Millis = 15_000;
 /// A client that has acknowledged nothing so long after its first push does not understand pushes.
@@ -61,10 +58,8 @@ pub struct Connection {
     peer: SocketAddr,
     local: SocketAddr,
     accepted: Tick,
-    last_active: AtomicU64,
-    /// Until this tick, the end of the connection is taken for the result of a stall.
-    stalled_until: AtomicU64,
-    /// Until this tick, it is taken for the result of a `ConnectResetRequest`.
+    activity: ClientActivity,
+    /// Until this tick, the end of the connection is taken for the result of a `ConnectResetRequest`.
     reset_until: AtomicU64,
     /// The tick by which the client must have acknowledged a push: 0 before the first push, and the maximum after the
     /// first ack.
@@ -116,9 +111,7 @@ impl Connection {
     /// Records that the client sent something. If that ends a long silence, a disconnect in the next seconds counts as
     /// the result of a stalled network.
     pub fn touch(&self, now: Tick) {
-        if now.since(Tick(self.last_active.swap(now.0, Ordering::Relaxed))) > STALL_MILLIS {
-            self.stalled_until.store((now + AFTER_STALL_MILLIS).0, Ordering::Relaxed);
-        }
+        self.activity.record_message(now);
     }
 
     /// Infers why the client or its network ended the connection, which decides whether its instances get a lease: it
@@ -129,9 +122,7 @@ impl Connection {
         self.touch(now);
         if now.0 < self.reset_until.load(Ordering::Relaxed) {
             CloseReason::Moved
-        } else if self.load().was_late(now)
-            || (now.0 < self.stalled_until.load(Ordering::Relaxed) && client.sdk() != Sdk::Other)
-        {
+        } else if self.load().was_late(now) || (self.activity.has_stalled(now) && client.sdk() != Sdk::Other) {
             CloseReason::Stalled
         } else if seen == CloseReason::TransportBroke && !route::is_direct(self.peer, self.local, dialed, &client.host)
         {

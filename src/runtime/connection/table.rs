@@ -28,6 +28,7 @@ use crate::{
     connection::{
         BudgetError, Connection, ConnectionPhase, DiscoveryReaders, FIRST_ACK_MILLIS, KeyWatches, Liveness, Outbound,
         RESET_MILLIS, Reservation,
+        activity::ClientActivity,
         budget::Budget,
         idle_ejector::{IdleAction, idle_action},
         request_id,
@@ -200,9 +201,8 @@ impl Connections {
             peer,
             local,
             accepted: now.tick,
-            last_active: AtomicU64::new(now.tick.0),
+            activity: ClientActivity::new(now.tick),
             detected: AtomicU64::new(0),
-            stalled_until: AtomicU64::new(0),
             reset_until: AtomicU64::new(0),
             first_ack_due: AtomicU64::new(0),
             stream_seen: AtomicBool::new(false),
@@ -314,7 +314,12 @@ impl Connections {
     /// a push or [`Self::detect_all`]. A response without a `request_id` is taken for the ack of a push. `success` is
     /// false if the client reports an error.
     pub fn acked(&self, connection: &Connection, request_id: Option<u64>, success: bool) -> Result<Reply, NodeError> {
-        connection.touch(self.runtime.clock().tick());
+        let now = self.runtime.clock().tick();
+        if request_id.is_some_and(|id| request_id::push_of(id).is_none()) {
+            connection.activity.record_detection_response(now);
+        } else {
+            connection.touch(now);
+        }
         let push = match request_id {
             None => None,
             Some(id) => match request_id::push_of(id) {
@@ -413,7 +418,7 @@ impl Connections {
     fn scan(&self, now: Tick) -> Option<Tick> {
         let mut next: Option<Tick> = None;
         for connection in self.all() {
-            let last_active = Tick(connection.last_active.load(Ordering::Relaxed));
+            let last_active = connection.activity.last_message();
             let detected =
                 Some(Tick(connection.detected.load(Ordering::Relaxed))).filter(|detected| *detected > Tick(0));
             match idle_action(now, last_active, detected, &self.settings.liveness) {
