@@ -86,10 +86,12 @@ fn stands(world: &World, client: usize, service: u8, host: usize, shown: &mut Sh
     let held =
         world.hosts[shown.owner].process.as_ref().is_some_and(|one| one.sessions.contains_key(&shown.connection));
     let until = |at| at + lease - SLACK;
-    // If it registered again, and lost that connection by its own fault, it looks like a client that has ended.
+    let is_leased =
+        publisher.orphaned.is_some_and(|(connection, at)| connection == shown.connection && world.now < until(at));
+    // If it registered again, and lost that connection by its own fault, it looks like a client that has ended. That is
+    // also true if the node of its earlier connection has not yet noticed that the client has left.
     let is_on_its_way = publisher.blipped.iter().all(|blipped| *blipped <= shown.connection);
-    held || is_on_its_way
-        && publisher.orphaned.is_some_and(|(connection, at)| connection == shown.connection && world.now < until(at))
+    is_on_its_way && (held || is_leased)
 }
 
 pub fn shows(view: &[Entry], client: usize, content: &Content) -> bool {
