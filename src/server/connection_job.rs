@@ -54,8 +54,7 @@ impl<'a, F> ConnectionJob<'a, F> {
 /// The party that is charged for the work of a connection: the party of its last trusted response, or else an anonymous
 /// party for its address.
 ///
-/// So new connections have their own share. They neither wait behind the busy connections of their address, nor hold up
-/// the quiet ones.
+/// So new connections have their own share. They do not wait behind the busy connections of their address.
 fn party_of(connection: &Connection) -> Party {
     connection.load().party.clone().unwrap_or(Party::Anonymous(connection.peer().ip().into()))
 }

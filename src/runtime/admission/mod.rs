@@ -49,14 +49,15 @@ const INITIAL_HANDSHAKE_PENALTY: Duration = Duration::from_millis(20);
 /// A kind of work. Each class has its own share of the time, and may use what the others leave.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, strum::EnumCount)]
 pub enum TrafficClass {
-    /// Connections within their budget: health checks, heartbeats, clients that have just returned, and people.
+    /// Connections within their budget: health checks, heartbeats, occasional requests, and people.
     #[default]
     Quiet,
     /// Connections that have used up their budget, but send little at a time.
     Serial,
     /// Connections with many requests, or a long one, in their socket.
     Bulk,
-    /// Accepting connections, and TLS handshakes.
+    /// Accepting connections, TLS handshakes, and the first seconds of a connection, in which a returning client
+    /// registers again.
     Handshake,
 }
 

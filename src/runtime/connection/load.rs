@@ -16,6 +16,9 @@ const BULK_READ: usize = 48 * 1024;
 /// second.
 const BUDGET_RATIO: u32 = 1_000;
 const BUDGET_MILLIS: Millis = 5_000;
+/// For so long a new connection does not count as quiet. Each begins with a full budget, so the hundreds of connections
+/// that start a flood would otherwise hold up the quiet ones for seconds.
+const NEW_MILLIS: Millis = 10_000;
 /// Requests are refused when the backlog of their connection has lasted this long. SDKs give up after 3 s.
 const LATE_MILLIS: Millis = 2_000;
 /// Even then, so many are served in each turn. So a caller that waits for its answers is only slowed. A lower number
@@ -35,6 +38,8 @@ pub struct ConnectionLoad {
     pub used: Duration,
     /// The class of its latest turn.
     pub class: TrafficClass,
+    /// Until then it counts as new.
+    new_until: Tick,
     /// When its budget is full again.
     refilled: Tick,
     /// Since when it has had input that waits.
@@ -48,14 +53,21 @@ pub struct ConnectionLoad {
 }
 
 impl ConnectionLoad {
+    /// The load of a connection that was accepted at `now`.
+    pub(super) fn new(now: Tick) -> Self {
+        Self { new_until: now + NEW_MILLIS, ..Self::default() }
+    }
+
     /// Records that the connection begins to wait for a turn. Returns its traffic class, which depends on the `unread`
-    /// bytes in its socket and on its recent CPU time.
+    /// bytes in its socket, on its recent CPU time, and on its age.
     pub fn enqueue(&mut self, now: Tick, unread: usize) -> TrafficClass {
         self.backlog_since.get_or_insert(now);
         if unread > SMALL_READ {
             TrafficClass::Bulk
         } else if self.refilled > now + BUDGET_MILLIS {
             TrafficClass::Serial
+        } else if now < self.new_until {
+            TrafficClass::Handshake
         } else {
             TrafficClass::Quiet
         }
@@ -155,6 +167,13 @@ mod tests {
         assert_eq!(turn(101_000, 300, 0), TrafficClass::Serial);
         assert_eq!(turn(105_000, 300, 0), TrafficClass::Quiet, "a debt is bounded");
         assert_eq!(turn(105_000, 30_000, 0), TrafficClass::Bulk);
+    }
+
+    #[test]
+    fn a_new_connection_is_not_quiet_yet() {
+        let mut load = ConnectionLoad::new(Tick(1_000));
+        assert_eq!(load.enqueue(Tick(2_000), 300), TrafficClass::Handshake);
+        assert_eq!(load.enqueue(Tick(1_000 + NEW_MILLIS), 300), TrafficClass::Quiet);
     }
 
     #[test]

@@ -26,8 +26,8 @@ use tonic::Status;
 use crate::{
     Party, Runtime,
     connection::{
-        BudgetError, Connection, ConnectionPhase, DiscoveryReaders, FIRST_ACK_MILLIS, KeyWatches, Liveness, Outbound,
-        RESET_MILLIS, Reservation,
+        BudgetError, Connection, ConnectionLoad, ConnectionPhase, DiscoveryReaders, FIRST_ACK_MILLIS, KeyWatches,
+        Liveness, Outbound, RESET_MILLIS, Reservation,
         activity::ClientActivity,
         budget::Budget,
         idle_ejector::{IdleAction, idle_action},
@@ -211,7 +211,7 @@ impl Connections {
             phase: Mutex::new(ConnectionPhase::New),
             changed: Notify::new(),
             login: Mutex::default(),
-            load: Mutex::default(),
+            load: Mutex::new(ConnectionLoad::new(now.tick)),
             reserved: Arc::default(),
             reading: Default::default(),
         };
