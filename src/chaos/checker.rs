@@ -129,8 +129,10 @@ async fn one_state(nodes: &ChaosCluster) -> Option<String> {
     (seen.len() > 1).then(|| format!("nodes hold different states: {seen:?}"))
 }
 
-/// Reads the final persistent instances and configs at every node, and records a violation for each history that is not
-/// linearizable. Returns the number of checked operations.
+/// Reads the final persistent instances and configs of the open eras at every node, and records a violation for each
+/// history that is not linearizable. Also checks at the first node that, in these eras, each acknowledged
+/// compare-and-set took effect exactly once, and no refused one did. Returns the approximate number of operations of
+/// both checks.
 pub(crate) async fn histories(
     callers: Arc<PersistentWorkload>,
     nodes: &ChaosCluster,

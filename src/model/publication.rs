@@ -30,7 +30,8 @@ impl Version {
         Self { time: time.max(self.time.next()), heard, node }
     }
 
-    /// The next version after a heartbeat of the client at `heard`. The write time stays, so any later write wins.
+    /// The next version after a heartbeat of the client, or when `node` takes over the publication. The client counts
+    /// as heard at `heard`. The write time stays, so any later write wins.
     pub fn heard(self, heard: HybridTime, node: NodeId) -> Self {
         Self { heard, node, ..self }
     }

@@ -39,7 +39,8 @@ impl Window {
 }
 
 impl SelfPreservation {
-    /// Lets at most `share` percent of a service expire within one window. `None` turns self-preservation off.
+    /// Lets `share` percent of a service expire within one window. Further removals are held back, for up to
+    /// `SELF_PRESERVATION_MILLIS`. `None` turns self-preservation off.
     pub(super) fn new(share: Option<u8>) -> Self {
         Self { share, ..Self::default() }
     }

@@ -49,7 +49,7 @@ fn hash(client: &ClientId, service: &ServiceKey, address: &Address, status: &Hea
 
 impl HealthStatuses {
     /// Removes, after a client's publication changed, the health statuses of its instances that are gone or can no
-    /// longer be probed. Returns the sum of their hashes.
+    /// longer be probed. Returns the sum of their hashes, which the caller must take out of the service's state hash.
     pub(super) fn follow(&mut self, view: &mut ServiceView, (service, client): (ServiceNo, ClientNo)) -> u64 {
         if view.statuses.is_empty() {
             return 0;
@@ -77,7 +77,8 @@ impl HealthStatuses {
         self.forget(service, view, &ended)
     }
 
-    /// Removes the `ended` health statuses from the service and from the digest. Returns the sum of their hashes.
+    /// Removes the `ended` health statuses from the service and from the digest. Returns the sum of their hashes. The
+    /// service's state hash still includes that sum, until it is passed to `ServiceCommit::note`.
     fn forget(&mut self, service: ServiceNo, view: &mut ServiceView, ended: &[(ClientNo, Address)]) -> u64 {
         let hashes = ended.iter().map(|judged| view.statuses.remove(judged).expect("just found").hash);
         let forgotten = hashes.fold(0, u64::wrapping_add);
