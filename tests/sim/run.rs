@@ -32,12 +32,16 @@ pub fn run_traced(plan: &Plan) -> Outcome {
     run_world(plan, World::new(plan, true, None))
 }
 
+/// Runs a plan in which all nodes have this bug.
+pub fn run_with(plan: &Plan, bug: DeliberateBug) -> Outcome {
+    run_world(plan, World::new(plan, false, Some(bug)))
+}
+
 /// The first seed that fails with this bug, and does not fail without it.
 pub fn notices(bug: DeliberateBug, seeds: u64) -> Option<(u64, String)> {
-    let failure = |plan: &Plan| run_world(plan, World::new(plan, false, Some(bug))).failure;
     let noticed = |seed: u64| {
         let plan = Plan::new(seed);
-        failure(&plan).filter(|_| run(&plan).failure.is_none()).map(|failure| (seed, failure))
+        run_with(&plan, bug).failure.filter(|_| run(&plan).failure.is_none()).map(|failure| (seed, failure))
     };
     quietly(|| (1..=seeds).find_map(noticed))
 }

@@ -1,7 +1,10 @@
 //! Short plans that once broke a promise. The first four are windows of failed runs of `roster chaos`, with hosts counted from 0.
 
+use roster_engine::node::NodeSettings;
+
 use crate::{
     client::Kind,
+    deliberate_bug::DeliberateBug,
     event::{MILLI, Micros, SECOND},
     number,
     plan::{Act, Fault, Plan, SETTLES, Theme},
@@ -16,21 +19,27 @@ fn at(millis: u64) -> Micros {
     FAULTS_FROM + millis * MILLI
 }
 
+/// A plan whose clients have begun, and whose faults end after 12 s.
+fn short_plan(seed: u64, hosts: usize, clients: &[Kind]) -> Plan {
+    let mut plan = Plan {
+        seed,
+        theme: Theme::Handover,
+        skews: vec![0; hosts],
+        clients: clients.to_vec(),
+        services: 1,
+        wild: false,
+        origins: None,
+        actions: Vec::new(),
+        heal_at: at(12_000),
+        ends_at: at(12_000) + SETTLES,
+    };
+    (0..clients.len()).for_each(|client| act(&mut plan, at(0) - 3 * SECOND, client, Act::Begin));
+    plan
+}
+
 fn check(hosts: usize, clients: &[Kind], write: impl Fn(&mut Plan)) {
     let failure = |seed| {
-        let mut plan = Plan {
-            seed,
-            theme: Theme::Handover,
-            skews: vec![0; hosts],
-            clients: clients.to_vec(),
-            services: 1,
-            wild: false,
-            origins: None,
-            actions: Vec::new(),
-            heal_at: at(12_000),
-            ends_at: at(12_000) + SETTLES,
-        };
-        (0..clients.len()).for_each(|client| act(&mut plan, at(0) - 3 * SECOND, client, Act::Begin));
+        let mut plan = short_plan(seed, hosts, clients);
         write(&mut plan);
         run::run(&plan).failure.map(|failure| format!("timing {seed}: {failure}\n"))
     };
@@ -118,4 +127,27 @@ fn one_of_two_clients_with_the_same_address_deregisters() {
         fault(plan, at(0), 10 * SECOND, Fault::Crash { host: plan.seed as usize % 3 });
         act(plan, at(6_000), 1, Act::Withdraw { service: 0 });
     });
+}
+
+/// Without the relay, the node waits for `loading_limit` and then serves incomplete lists. A shorter cut hides that.
+#[test]
+fn a_node_that_restarts_during_a_long_cut_gets_the_instances_from_a_third_node() {
+    let cut_for = |lasts: Micros| {
+        let mut plan = short_plan(1, 3, &[Kind::Java; 6]);
+        for client in 0..plan.clients.len() {
+            act(&mut plan, at(0) - 3 * SECOND, client, Act::Publish { service: 0, ports: vec![80], shared: false });
+        }
+        fault(&mut plan, at(20_000), 2 * SECOND, Fault::Crash { host: 0 });
+        fault(&mut plan, at(21_000), lasts, Fault::Cut { from: 0, to: 1 });
+        fault(&mut plan, at(21_000), lasts, Fault::Cut { from: 1, to: 0 });
+        plan.heal_at = at(21_000) + lasts;
+        plan.ends_at = plan.heal_at + SETTLES;
+        plan
+    };
+    let limit = NodeSettings::DEFAULT.loading_limit * MILLI;
+    let (short, long) = (cut_for(limit - 10 * SECOND), cut_for(limit + 10 * SECOND));
+    assert_eq!(run::run(&long).failure, None);
+    assert_eq!(run::run_with(&short, DeliberateBug::TellsOfNobody).failure, None);
+    let failure = run::run_with(&long, DeliberateBug::TellsOfNobody).failure;
+    assert!(failure.as_ref().is_some_and(|failure| failure.contains("another could tell")), "{failure:?}");
 }

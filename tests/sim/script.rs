@@ -1,5 +1,7 @@
 //! Creates the actions of a plan.
 
+use roster_engine::node::NodeSettings;
+
 use crate::{
     chance::Chance,
     event::{MILLI, Micros, SECOND},
@@ -240,7 +242,12 @@ fn write_reborn(plan: &mut Plan, chance: &mut Chance) {
     fault(plan, gone, lasts, if chance.percent(50) { Fault::Crash { host } } else { Fault::Stop { host } });
     // Before the host ends, or while it is down.
     let cut = gone + chance.below(lasts) - chance.below(10 * SECOND);
-    let until = (ends + chance.within(SECOND, 60 * SECOND)).min(plan.heal_at);
+    let mut until = (ends + chance.within(SECOND, 60 * SECOND)).min(plan.heal_at);
+    // A node that gets no relay still waits for `loading_limit`. Only a longer cut shows that it then serves without the data.
+    if Chance::new(plan.seed, 9).percent(30) {
+        until = ends + NodeSettings::DEFAULT.loading_limit * MILLI + 10 * SECOND;
+        plan.heal_at = plan.heal_at.max(until);
+    }
     match chance.below(10) {
         0 | 1 => fault(plan, cut, until - cut, Fault::Split { set: 1 << host }),
         2 => fault(plan, cut, until - cut, Fault::Split { set: 1 << other }),
