@@ -192,6 +192,8 @@ spec:
           value: roster-headless
         - name: PEERS
           value: roster-0.roster-headless:8848,roster-1.roster-headless:8848,roster-2.roster-headless:8848
+        - name: MAX_VOTERS
+          value: "5"
         - name: ROSTER_PEER_SECRET
           valueFrom:
             secretKeyRef:
@@ -222,6 +224,9 @@ spec:
           esac
           if [ -e /etc/roster-certificates/ca.pem ]; then
             set -- --certificates /etc/roster-certificates
+          fi
+          if [ "$with" = --join ] && [ "${POD_NAME##*-}" -ge "$MAX_VOTERS" ]; then
+            set -- "$@" --non-voter
           fi
           exec roster server --config /etc/roster/roster.toml --host 0.0.0.0 --data /var/lib/roster/data \
             --advertise "$own" "$with" "$PEERS" "$@"

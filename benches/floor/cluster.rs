@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 use roster_bench::TemporaryCluster;
 use roster_chaos::file_bytes;
 use roster_net::http::plaintext_client_builder;
-use roster_process::ProcessStats;
+use roster_process::{ClusterSize, ProcessStats};
 
 use crate::{Options, run_bench};
 
@@ -33,7 +33,7 @@ const NODES: usize = 3;
 const SETTLE: Duration = Duration::from_secs(10);
 
 fn start(program: &Path) -> Result<TemporaryCluster> {
-    let cluster = TemporaryCluster::start(program, NODES, &std::env::temp_dir(), &[])?;
+    let cluster = TemporaryCluster::start(program, ClusterSize::voters(NODES), &std::env::temp_dir(), &[])?;
     thread::sleep(SETTLE);
     Ok(cluster)
 }

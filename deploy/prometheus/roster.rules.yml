@@ -10,7 +10,7 @@ groups:
     labels: {severity: critical}
     annotations:
       summary: "{{ $labels.instance }} does not respond"
-      description: Its clients have moved to other nodes. Persistent instances need a majority of the nodes, so repair or replace this one.
+      description: Its clients have moved to other nodes. Persistent instances need a majority of the voters, so repair or replace this one.
   - alert: RosterNodeRestarts
     expr: changes(roster_start_time_seconds[30m]) > 2
     labels: {severity: warning}
@@ -101,7 +101,7 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: "1 % of persistent writes through {{ $labels.instance }} take {{ $value | humanizeDuration }} or longer"
-      description: Each write waits until a majority of the nodes has it on disk. SDKs give up after 3 s.
+      description: Each write waits until a majority of the voters has it on disk. SDKs give up after 3 s.
   - alert: RosterLeaderChanges
     expr: delta(roster_raft_term[30m]) > 5
     labels: {severity: warning}
@@ -123,7 +123,7 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: "the Raft group has {{ $value }} voters"
-      description: An even number is no safer than the odd number below it. Remove nodes that are gone for good.
+      description: An even number is no safer than the odd number below it. Remove nodes that are gone for good, or promote or demote one.
   - alert: RosterStatesDiffer
     expr: roster_raft_problem{kind=~"diverged|states_differ"} == 1
     labels: {severity: critical}

@@ -8,7 +8,7 @@ use std::{path::PathBuf, time::Duration};
 
 use anyhow::{Context, Result, ensure};
 use roster_chaos::client::{CallError, ClientInstance, NacosClient, ignore_pushes};
-use roster_process::{ProcessStats, this_program, written_bytes};
+use roster_process::{ClusterSize, ProcessStats, this_program, written_bytes};
 use tokio::time;
 
 use super::{
@@ -73,7 +73,12 @@ pub async fn run(session: &BenchSession, args: &ScaleWorkload) -> Result<Vec<Run
     let binary = args.binary.clone().unwrap_or(this_program()?);
     let mut runs = Vec::new();
     for binary in args.against.iter().chain([&binary]) {
-        let node = TemporaryCluster::start(binary, 1, &args.dir.clone().unwrap_or_else(std::env::temp_dir), &[])?;
+        let node = TemporaryCluster::start(
+            binary,
+            ClusterSize::voters(1),
+            &args.dir.clone().unwrap_or_else(std::env::temp_dir),
+            &[],
+        )?;
         let (own, publisher) = session.with_node(runs.len(), node).await?;
         runs.push(measure_node(&own, args, publisher).await?.headed(binary.display().to_string()));
     }

@@ -29,10 +29,12 @@ pub(crate) enum FaultKind {
     KillFollower,
     /// Kill the leader, and start it again.
     KillLeader,
-    /// Kill a majority of the nodes at once, and start them again.
+    /// Kill a majority of the voters at once, and start them again.
     KillMajority,
     /// Kill all nodes at once, and start them again.
     KillAll,
+    /// Kill all non-voters and one voter, check that writes go on, and start them again. Needs --non-voters.
+    KillNonVoters,
     /// Stop a node with SIGTERM, and start it again.
     Terminate,
     /// Pause a node with SIGSTOP for some seconds.
@@ -111,6 +113,7 @@ impl FaultKind {
             | Self::KillLeader
             | Self::KillMajority
             | Self::KillAll
+            | Self::KillNonVoters
             | Self::Terminate
             | Self::Upgrade
             | Self::Rollback

@@ -58,7 +58,7 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 use futures_util::future::LocalBoxFuture;
-use roster_process::terminal::say;
+use roster_process::{ClusterSize, terminal::say};
 use tokio::{
     task::JoinSet,
     time::{Instant, sleep, sleep_until},
@@ -90,9 +90,12 @@ const PAUSE: Duration = Duration::from_secs(3);
 /// Run a cluster on this machine, inject faults while clients use it, and check that nothing is lost
 #[derive(clap::Args)]
 pub struct ChaosArgs {
-    /// Number of nodes
+    /// Number of nodes that vote
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(3..=7))]
     nodes: u16,
+    /// Number of additional nodes that do not vote. Their numbers follow those of the voters
+    #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u16).range(0..=8), conflicts_with = "previous")]
+    non_voters: u16,
     /// How long to inject faults; longer if that is needed to inject each one once
     #[arg(long, default_value = "120s", value_parser = humantime::parse_duration)]
     duration: Duration,
@@ -117,6 +120,10 @@ pub struct ChaosArgs {
 }
 
 impl ChaosArgs {
+    fn size(&self) -> ClusterSize {
+        ClusterSize { voters: self.nodes.into(), non_voters: self.non_voters.into() }
+    }
+
     /// The planned length of the run without the final checks, for the progress bar: the warm-up, and then `--duration`
     /// or the time that `--schedule` needs. The run takes longer if faults start late.
     fn planned(&self) -> Duration {
@@ -142,8 +149,14 @@ pub fn run(args: ChaosArgs) -> LocalBoxFuture<'static, Result<ExitCode>> {
 /// Prepares the directory, selects the faults that work here, does the run, and prints the report. The data of the
 /// nodes is removed if the run passes.
 async fn execute(args: ChaosArgs) -> Result<ExitCode> {
+    let count = args.size().nodes();
     for one in &args.schedule {
-        ensure!(one.fault.node < args.nodes.into(), "--schedule has {one}, but --nodes is {}", args.nodes);
+        ensure!(
+            one.fault.node < count,
+            "--schedule has {one}, but --nodes is {} and --non-voters is {}",
+            args.nodes,
+            args.non_voters
+        );
     }
     let default = || std::env::temp_dir().join(format!("roster-chaos-{}", std::process::id()));
     let dir = args.report.clone().unwrap_or_else(default);
@@ -157,13 +170,13 @@ async fn execute(args: ChaosArgs) -> Result<ExitCode> {
     );
     fs::create_dir(&data)?;
     // The preloaded library recognizes the files of a node by their real path.
-    let platform = Platform::test(&data.canonicalize()?, args.previous.clone());
+    let platform = Platform::test(&data.canonicalize()?, args.previous.clone(), args.non_voters > 0);
     let (kinds, skipped) = platform.select(args.requested()).inspect_err(|_| drop(fs::remove_dir_all(temporary)))?;
     for what in &skipped {
         say(format_args!("skipped: {what}"));
     }
     let seconds = args.planned().as_secs() + 10;
-    say(format_args!("starting {} nodes and their clients; this takes about {seconds} s", args.nodes));
+    say(format_args!("starting {count} nodes and their clients; this takes about {seconds} s"));
     let report = break_cluster(&args, &platform, &kinds, skipped).await?;
     report.print(args.json)?;
     report.write(&dir)?;
@@ -184,7 +197,7 @@ async fn break_cluster(
     kinds: &[FaultKind],
     skipped: Vec<String>,
 ) -> Result<ChaosReport> {
-    let nodes = Arc::new(ChaosCluster::start(args.nodes.into(), platform).await?);
+    let nodes = Arc::new(ChaosCluster::start(args.size(), platform).await?);
     let journal = Arc::new(RunJournal::begin(ProgressDisplay::new(args.planned())));
     // Earlier releases lose the instances of slow clients. They get those only with the faults that show it.
     let has_slow_clients = args.previous.is_none() || kinds.iter().any(|kind| kind.tests_leases());
@@ -235,6 +248,7 @@ async fn break_cluster(
         result: if checks.iter().all(|check| check.kept) { PASSED } else { FAILED },
         seed: args.seed,
         nodes: nodes.all.len(),
+        non_voters: nodes.size.non_voters,
         seconds: journal.seconds(),
         faults: report::count_by_kind(&injected),
         skipped,

@@ -14,7 +14,7 @@ use anyhow::{Context, Result, bail, ensure};
 use parking_lot::Mutex;
 use reqwest::Method;
 use roster_model::PEER_OFFSET;
-use roster_process::{ChildProcess, NodeLauncher, free_ports, this_program};
+use roster_process::{ChildProcess, ClusterSize, NodeLauncher, free_ports, this_program};
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, waitid};
 use serde_json::{Value, json};
 use tokio::{
@@ -60,12 +60,14 @@ pub(crate) struct ChaosNode {
 
 /// All nodes.
 pub(crate) struct ChaosCluster {
+    /// The voters, and then the non-voters.
     pub all: Vec<ChaosNode>,
+    pub size: ClusterSize,
     pub links: Arc<ProxyLinks>,
     pub http: HttpClient,
     /// Taken by faults of the network, and by faults that need a healthy network.
     pub network_turn: Semaphore,
-    /// The advertised addresses of all nodes, separated by commas.
+    /// The advertised addresses of the voters, separated by commas.
     peers: String,
     pub previous: Option<PathBuf>,
     /// The newest cluster version of the release that the nodes started with.
@@ -75,14 +77,15 @@ pub(crate) struct ChaosCluster {
 impl ChaosCluster {
     /// Starts the nodes, and waits until they are ready. They use the proxy and the preloaded library if these work
     /// here.
-    pub(crate) async fn start(count: usize, platform: &Platform) -> Result<Self> {
+    pub(crate) async fn start(size: ClusterSize, platform: &Platform) -> Result<Self> {
+        let count = size.nodes();
         let ports = free_ports(count)?;
         let links = ProxyLinks::new(count);
         let library = platform.library.as_ref().ok();
         let has_proxy = platform.proxy.is_ok();
         let host = |number: usize| if has_proxy { ProxyLinks::host(number) } else { Ipv4Addr::LOCALHOST.into() };
         let known = |number: usize| format!("{}:{}", host(number), ports[number]);
-        let peers = (0..count).map(known).collect::<Vec<_>>().join(",");
+        let peers = (0..size.voters).map(known).collect::<Vec<_>>().join(",");
         let mut all = Vec::new();
         for (number, port) in ports.iter().copied().enumerate() {
             let real = SocketAddr::from((Ipv4Addr::LOCALHOST, port + PEER_OFFSET));
@@ -106,6 +109,7 @@ impl ChaosCluster {
         }
         let mut nodes = Self {
             all,
+            size,
             links,
             peers,
             http: HttpClient::new()?,
@@ -133,9 +137,12 @@ impl ChaosCluster {
             _ => this_program()?,
         };
         let max_version = if release == Release::ThisHeldBack { self.first_version } else { 0 };
-        let mut launcher = NodeLauncher::new(Command::new(program), node.port, &node.data)
-            .member_of(&self.peers, &node.advertised)
-            .log_to(&node.log)?;
+        let launcher = NodeLauncher::new(Command::new(program), node.port, &node.data).log_to(&node.log)?;
+        let mut launcher = if number < self.size.voters {
+            launcher.member_of(&self.peers, &node.advertised)
+        } else {
+            launcher.non_voter_of(&self.peers, &node.advertised)
+        };
         launcher.command.args(["--context-path", "/nacos", "--log-format", "json"]);
         launcher.command.args(["--max-cluster-version", &max_version.to_string()]);
         if let Some(shim) = &node.shim {

@@ -34,19 +34,28 @@ pub(crate) struct Platform {
     pub measures_processes: bool,
     /// The binary of an earlier release.
     pub previous: Option<PathBuf>,
+    /// Whether the cluster of this run has non-voters.
+    pub has_non_voters: bool,
 }
 
 impl Platform {
     /// Tries the preloaded library, the proxy and `/proc`, to learn which faults and checks work here. Also raises the
     /// limit of open files.
-    pub(crate) fn test(dir: &Path, previous: Option<PathBuf>) -> Self {
+    pub(crate) fn test(dir: &Path, previous: Option<PathBuf>, has_non_voters: bool) -> Self {
         let limit = getrlimit(Resource::Nofile);
         if limit.current.is_some_and(|current| current < OPEN_FILES) {
             // If this fails, storms are smaller.
             let _ = setrlimit(Resource::Nofile, Rlimit { current: Some(OPEN_FILES), ..limit });
         }
         let measures_processes = ProcessStats::take(process::id()).is_ok();
-        Self { dir: dir.to_owned(), library: test_library(dir), proxy: test_proxy(), measures_processes, previous }
+        Self {
+            dir: dir.to_owned(),
+            library: test_library(dir),
+            proxy: test_proxy(),
+            measures_processes,
+            previous,
+            has_non_voters,
+        }
     }
 
     /// Returns the faults to inject, and what is skipped with the reason. Without a request these are all faults that
@@ -57,6 +66,10 @@ impl Platform {
         if self.previous.is_none() {
             let removed = kinds.extract_if(.., |kind| kind.needs_previous()).count();
             ensure!(is_default || removed == 0, "upgrade and rollback need --previous");
+        }
+        if !self.has_non_voters {
+            let removed = kinds.extract_if(.., |kind| *kind == FaultKind::KillNonVoters).count();
+            ensure!(is_default || removed == 0, "kill-non-voters needs --non-voters");
         }
         let mut skipped = Vec::new();
         let mut require = |error: Option<&anyhow::Error>, needs_it: fn(FaultKind) -> bool| {
@@ -114,8 +127,14 @@ mod tests {
     #[test]
     fn faults_that_do_not_work_are_skipped_unless_they_were_requested() {
         let (library, proxy) = (Err(anyhow!("no library")), Err(anyhow!("no proxy")));
-        let platform =
-            Platform { dir: PathBuf::new(), library, proxy, measures_processes: false, previous: Some(PathBuf::new()) };
+        let platform = Platform {
+            dir: PathBuf::new(),
+            library,
+            proxy,
+            measures_processes: false,
+            previous: Some(PathBuf::new()),
+            has_non_voters: true,
+        };
         let (kinds, skipped) = platform.select(Vec::new()).unwrap();
         assert!(kinds.contains(&FaultKind::KillLeader));
         assert_eq!(skipped[0], "clock-jump, full-disk, failing-sync: no library");

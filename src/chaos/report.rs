@@ -22,6 +22,8 @@ pub(crate) struct ChaosReport {
     pub result: &'static str,
     pub seed: u64,
     pub nodes: usize,
+    /// How many of the nodes do not vote.
+    pub non_voters: usize,
     pub seconds: f64,
     /// How often each fault happened.
     pub faults: BTreeMap<String, usize>,
@@ -170,7 +172,11 @@ impl ChaosReport {
             }
             let schedule = incident::schedule(&window);
             lines.push("Repeat them with:".into());
-            lines.push(format!("  roster chaos --nodes {} --seed {} --schedule {schedule}", self.nodes, self.seed));
+            let size = match self.non_voters {
+                0 => format!("--nodes {}", self.nodes),
+                non_voters => format!("--nodes {} --non-voters {non_voters}", self.nodes - non_voters),
+            };
+            lines.push(format!("  roster chaos {size} --seed {} --schedule {schedule}", self.seed));
         }
         lines
     }

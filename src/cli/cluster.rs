@@ -45,6 +45,20 @@ pub(super) enum ClusterCommand {
         #[command(flatten)]
         target: ApiArgs,
     },
+    /// Make a non-voter a voter. It must run, and have all data.
+    Promote {
+        /// Main address of the member.
+        address: HostPort,
+        #[command(flatten)]
+        target: ApiArgs,
+    },
+    /// Make a voter a non-voter. It keeps its data and its clients. If it is the Raft leader, another node takes over.
+    Demote {
+        /// Main address of the member.
+        address: HostPort,
+        #[command(flatten)]
+        target: ApiArgs,
+    },
     /// Make another node the Raft leader.
     TransferLeader {
         /// Main address of the new leader [default: any other node]
@@ -131,6 +145,16 @@ pub(super) async fn run(command: ClusterCommand) -> anyhow::Result<ExitCode> {
             let address = address.to_string();
             change(&target, Method::DELETE, "/cluster/members", &[("address", &address)], None).await?;
             print(format_args!("{address} is not a member any more"))?;
+        }
+        ClusterCommand::Promote { address, target } => {
+            let body = json!({"address": address.to_string()});
+            change(&target, Method::POST, "/cluster/promote", &[], Some(&body)).await?;
+            print(format_args!("{address} is a voter"))?;
+        }
+        ClusterCommand::Demote { address, target } => {
+            let body = json!({"address": address.to_string()});
+            change(&target, Method::POST, "/cluster/demote", &[], Some(&body)).await?;
+            print(format_args!("{address} is a non-voter"))?;
         }
         ClusterCommand::TransferLeader { address, target } => {
             let body = json!({"address": address.map(|address| address.to_string())});
@@ -222,11 +246,18 @@ fn format_raft_status(raft: &Value) -> String {
     );
     let mut voters = table(&["MEMBER", "ADDRESS", "ID", "VOTES", "HAS"]);
     for voter in items(&raft["voters"]) {
+        let votes = if voter["nonVoter"] == true {
+            "non-voter"
+        } else if voter["votes"] == true {
+            "yes"
+        } else {
+            "no"
+        };
         voters.add_row([
             voter["id"].to_string(),
             text(voter, "address"),
             text(voter, "node").chars().take(8).collect(),
-            if voter["votes"] == true { "yes" } else { "no" }.to_owned(),
+            votes.to_owned(),
             voter["matched"].as_u64().map_or("unknown".to_owned(), |index| index.to_string()),
         ]);
     }

@@ -22,6 +22,8 @@ struct ClusterStatusView {
 struct LocalNodeView {
     address: String,
     phase: String,
+    #[serde(rename = "nonVoter")]
+    is_non_voter: bool,
 }
 
 #[derive(Deserialize)]
@@ -29,6 +31,8 @@ struct PeerView {
     address: String,
     state: String,
     phase: String,
+    #[serde(rename = "nonVoter")]
+    is_non_voter: bool,
     skewed: bool,
     heard: Option<Millis>,
     behind: usize,
@@ -46,6 +50,7 @@ pub(super) struct NodeRow {
     pub(super) address: String,
     pub(super) is_this: bool,
     pub(super) is_leader: bool,
+    pub(super) is_non_voter: bool,
     /// The state in a word, and the class of its color.
     pub(super) state: (&'static str, &'static str),
     /// What else is to be said of its state.
@@ -82,6 +87,7 @@ fn row(text: &Texts, member: PeerView, leader: Option<&str>) -> NodeRow {
     NodeRow {
         is_this: false,
         is_leader: leader == Some(&member.address),
+        is_non_voter: member.is_non_voter,
         state,
         remark: remark(text, &member.phase, member.skewed),
         heard: heard.unwrap_or_else(|| text.never.to_owned()),
@@ -100,6 +106,7 @@ impl ClusterSummary {
         let own = NodeRow {
             is_this: true,
             is_leader: leader == Some(&node.address),
+            is_non_voter: node.is_non_voter,
             state: (text.up, "good"),
             remark: remark(text, &node.phase, false),
             heard: String::new(),

@@ -198,6 +198,7 @@ texts! {
     this_node: "this node", "本节点";
     role: "Role", "角色";
     follower: "follower", "从节点";
+    non_voter: "non-voter", "非投票节点";
     up: "Up", "正常";
     suspect: "Suspect", "疑似故障";
     down: "Down", "故障";
@@ -210,6 +211,8 @@ texts! {
     wrong_clock: "wrong clock", "时钟偏差";
     log_entries: "Log entries applied", "已应用的日志条目";
     make_leader: "Make leader", "设为主节点";
+    make_voter: "Make voter", "设为投票节点";
+    make_non_voter: "Make non-voter", "设为非投票节点";
     add_node: "Add a node", "添加节点";
     address_of_node: "Address of the new node, host:port", "新节点地址，主机:端口";
     backup: "Download a backup", "下载备份";

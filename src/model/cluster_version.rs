@@ -12,10 +12,12 @@ pub struct ClusterVersion(pub u32);
 impl ClusterVersion {
     /// That of Roster 0.1.0, and of each cluster before its first raise.
     pub const FIRST: Self = Self(1);
-    /// That of Roster 0.2.0. It adds origins, and their instances in messages between nodes.
+    /// Adds origins, and their instances in messages between nodes.
     pub(crate) const ORIGINS: Self = Self(2);
+    /// That of Roster 0.2.0. It adds non-voters, and deduplicates the proposals of more nodes.
+    pub const NON_VOTERS: Self = Self(3);
     /// The newest that this binary understands. `docs/reference/compatibility.md` lists them all.
-    pub const NEWEST: Self = Self::ORIGINS;
+    pub const NEWEST: Self = Self::NON_VOTERS;
 }
 
 impl Default for ClusterVersion {

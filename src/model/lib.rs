@@ -47,6 +47,7 @@ mod publication;
 mod quota;
 mod service_metadata;
 mod steady;
+mod suffrage;
 mod switches;
 mod time;
 
@@ -90,5 +91,6 @@ pub use service_metadata::{
     Address, Amended, AmendedMetadata, Amendment, ClusterMetadata, HealthChecker, Override, Selector, ServiceMetadata,
 };
 pub use steady::{SteadyClock, SteadyTime};
+pub use suffrage::Suffrage;
 pub use switches::{SWITCHES, ServerStatus, Switch, SwitchKind, Switches};
 pub use time::{ClockMerge, HybridClock, HybridTime, Millis, Now, SharedClock, Tick, moment};

@@ -172,7 +172,7 @@ pub const VERIFY_MILLIS: u64 = 5_000;
 /// Pause between digests while something differs.
 pub const REPAIR_MILLIS: u64 = 1_000;
 /// How long a removed publication is remembered: longer than any message about it takes. Longer if a member does not
-/// know of it yet, and shorter if all members hear each other.
+/// know of it yet, and shorter if all members hear each other, apart from those that have been gone for this long.
 pub const TOMBSTONE_MILLIS: u64 = 600_000;
 /// Removed publications that are remembered. The oldest are forgotten first.
 pub const TOMBSTONES: usize = 262_144;
@@ -222,6 +222,8 @@ pub const JOURNAL_PERIOD_MILLIS: u64 = 5_000;
 /// How long a node that starts with publications on its disk waits for members that it cannot reach: they may be
 /// starting too.
 pub const TOGETHER_MILLIS: u64 = 1_000;
+/// Members of a cluster, voters and non-voters together. The deduplication of proposals is sized for so many.
+pub const CLUSTER_SIZE: usize = 128;
 /// Members that one message may name: far more than any cluster has.
 pub const MEMBERS: usize = 1_024;
 /// Publications that one message may ask for.

@@ -10,6 +10,7 @@ use std::{
 };
 
 use compact_str::CompactString;
+use roster_engine::membership::Peer;
 use roster_model::limits::OPERATION_TIMEOUT;
 use roster_runtime::metrics::MachineUsage;
 use roster_wire::{
@@ -200,26 +201,35 @@ impl Ops {
         Ok(RebalanceReport { balanced, before, after })
     }
 
-    /// Runs a small round of rebalancing after each `interval` in which the members did not change. Only the node with
-    /// the lowest address does so, and only while all members are up. Never completes.
+    /// Runs a small round of rebalancing after each `interval` in which the members did not change. Only one node
+    /// does so, see [`coordinates`]. Never completes.
     pub async fn rebalance_regularly(self: Arc<Self>, interval: Duration) {
         let mut progress = RebalanceProgress::default();
         loop {
             let cluster = self.cluster();
             sleep(interval).await;
-            let coordinates =
-                cluster.peers.iter().all(|peer| peer.state == MemberState::Up && cluster.address < peer.address);
             if !Arc::ptr_eq(&cluster, &self.cluster()) {
                 progress = RebalanceProgress::default();
-            } else if coordinates && let Ok(nodes) = self.movable_counts().await {
+            } else if coordinates(&cluster.address, &cluster.peers)
+                && let Ok(nodes) = self.movable_counts().await
+            {
                 self.move_surplus(&nodes, RebalancePolicy::AUTOMATIC, &mut progress).await;
             }
         }
     }
 }
 
+/// Whether the node at `own` runs the automatic rounds: it has the lowest address, and all its `peers` are up. Non-voters
+/// that are down do not count, because a large cluster may be without some of them for long.
+fn coordinates(own: &str, peers: &[Peer]) -> bool {
+    let is_lost = |peer: &Peer| peer.suffrage.is_non_voter() && peer.state == MemberState::Down;
+    peers.iter().all(|peer| is_lost(peer) || (peer.state == MemberState::Up && own < peer.address.as_str()))
+}
+
 #[cfg(test)]
 mod tests {
+    use roster_model::Suffrage;
+
     use super::*;
 
     /// Rebalances clients that go from each node to its `next` one. Returns the counts in the end, and the number of
@@ -256,5 +266,15 @@ mod tests {
         assert_eq!(RebalancePolicy::AUTOMATIC.keep(&[9_000, 0, 0]), Some(8_100));
         assert_eq!(RebalancePolicy::AUTOMATIC.keep(&[2, 0, 0]), None);
         assert_eq!(RebalancePolicy::AUTOMATIC.keep(&[1_050, 1_000, 950]), None);
+    }
+
+    #[test]
+    fn a_non_voter_that_is_down_does_not_stop_automatic_rebalancing() {
+        let peer = |address: &str, suffrage, state| Peer { suffrage, state, ..Peer::unheard(address.into()) };
+        let with = |other: Peer| coordinates("n2:1", &[peer("n3:1", Suffrage::Voter, MemberState::Up), other]);
+        assert!(with(peer("n1:1", Suffrage::NonVoter, MemberState::Down)));
+        assert!(!with(peer("n1:1", Suffrage::NonVoter, MemberState::Up)));
+        assert!(!with(peer("n4:1", Suffrage::NonVoter, MemberState::Suspect)));
+        assert!(!with(peer("n4:1", Suffrage::Voter, MemberState::Down)));
     }
 }

@@ -11,6 +11,27 @@ use anyhow::{Context, Result};
 
 use crate::ChildProcess;
 
+/// How many nodes of each kind a cluster has. The voters come first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ClusterSize {
+    /// The nodes that bootstrap the cluster together.
+    pub voters: usize,
+    /// The nodes that join them as non-voters.
+    pub non_voters: usize,
+}
+
+impl ClusterSize {
+    /// A cluster in which all nodes vote.
+    pub fn voters(voters: usize) -> Self {
+        Self { voters, non_voters: 0 }
+    }
+
+    /// The number of all nodes.
+    pub fn nodes(self) -> usize {
+        self.voters + self.non_voters
+    }
+}
+
 /// The command line of one node.
 ///
 /// The node never outlives the process that starts it, even after `kill -9`: the node stops when its standard input
@@ -29,10 +50,17 @@ impl NodeLauncher {
         Self { command: program }
     }
 
-    /// Makes the node a member of a cluster on the loopback interface. `peers` has the main addresses of all members,
+    /// Makes the node a member of a cluster on the loopback interface. `peers` has the main addresses of all voters,
     /// separated by commas, and `advertise` is this node's entry in that list.
     pub fn member_of(mut self, peers: &str, advertise: &str) -> Self {
         self.command.args(["--host", "127.0.0.1", "--peers", peers, "--advertise", advertise]);
+        self
+    }
+
+    /// Makes the node a non-voter of a cluster on the loopback interface. `voters` has the main addresses of the voters,
+    /// separated by commas, and `advertise` is that of this node.
+    pub fn non_voter_of(mut self, voters: &str, advertise: &str) -> Self {
+        self.command.args(["--host", "127.0.0.1", "--join", voters, "--non-voter", "--advertise", advertise]);
         self
     }
 

@@ -19,7 +19,7 @@ pub mod terminal;
 
 pub use child::ChildProcess;
 pub use cpu_limit::CpuLimit;
-pub use launcher::{NodeLauncher, this_program};
+pub use launcher::{ClusterSize, NodeLauncher, this_program};
 pub use login::login_of_commands;
 pub use ports::{free_ports, is_free_port};
 pub use process_stats::{ProcessStats, ResourceMeter, ResourceUsage, written_bytes};

@@ -90,7 +90,7 @@ pub(super) fn raft_bootstrap(cluster: &ClusterSettings, data: &DataDir, place: &
     seeds.extend(former_members.into_iter().flatten());
     seeds.sort_unstable();
     seeds.dedup();
-    Ok(Bootstrap { dir: data.raft(), seeds, is_initial_member })
+    Ok(Bootstrap { dir: data.raft(), seeds, is_initial_member, suffrage: cluster.suffrage })
 }
 
 /// Serves the cluster port until `stop` is cancelled: the streams of the other nodes, and the gRPC services in

@@ -182,7 +182,7 @@ pub(super) async fn log_changes(runtime: Arc<Runtime>, recorder: Option<Arc<Flig
 
 #[cfg(test)]
 mod tests {
-    use roster_model::{Incarnation, NodeId};
+    use roster_model::{Incarnation, NodeId, Suffrage};
     use roster_wire::peer::Phase;
 
     use super::*;
@@ -191,7 +191,13 @@ mod tests {
         let incarnation = incarnation.map(|since| Incarnation { node: NodeId(2), since });
         let peer = Peer { incarnation, state, phase: Phase::Serving, skewed, ..Peer::unheard("n2:1".into()) };
         let this = Incarnation { node: NodeId(1), since: 1 };
-        Arc::new(Cluster { this, address: "n1:1".into(), phase: Phase::Serving, peers: vec![peer] })
+        Arc::new(Cluster {
+            this,
+            address: "n1:1".into(),
+            phase: Phase::Serving,
+            suffrage: Suffrage::Voter,
+            peers: vec![peer],
+        })
     }
 
     #[test]

@@ -260,7 +260,6 @@ impl Server {
         tasks.spawn(until(ended.clone(), record(recorder.clone(), loaded.clone())));
         tasks.spawn(until(stop.clone(), runtime.write_journal(data.clone())));
         tasks.spawn(cluster::serve(peers.clone(), cluster_port, member_services, ended.clone()));
-        tasks.spawn(until(ended.clone(), peers.dial()));
         tasks.spawn(until(stop.clone(), auth_tasks(settings, auth.clone(), connections.clone())));
         for certificate in certificate.into_iter().chain(node_certificate) {
             tasks.spawn(until(stop.clone(), certificate.run(api.ops.clone())));
@@ -273,6 +272,8 @@ impl Server {
         if group.is_removed() {
             return Err(StartError::Removed(settings.data.clone()));
         }
+        // Only now does the node know all members. With those from its settings, it could finish loading without the others.
+        tasks.spawn(until(ended.clone(), peers.dial()));
         let dns = open_ports(&mut tasks, &stop, listeners, &app, tls.as_ref(), dns);
         let grace = settings.shutdown_grace;
         let signals = Signals { stop, ended, loaded, left };

@@ -8,6 +8,7 @@ use std::process::Command;
 
 use roster_bench::TemporaryCluster;
 use roster_net::http::plaintext_client_builder;
+use roster_process::ClusterSize;
 use serde_json::Value;
 
 const ROSTER: &str = env!("CARGO_BIN_EXE_roster");
@@ -25,7 +26,8 @@ async fn run(arguments: &str, more: &[&str]) -> (bool, Value) {
 
 /// Starts a cluster, and waits until all its nodes are ready.
 fn start(nodes: usize) -> TemporaryCluster {
-    let cluster = TemporaryCluster::start(ROSTER.as_ref(), nodes, &std::env::temp_dir(), &[]).unwrap();
+    let cluster =
+        TemporaryCluster::start(ROSTER.as_ref(), ClusterSize::voters(nodes), &std::env::temp_dir(), &[]).unwrap();
     for address in cluster.addresses() {
         let health =
             Command::new(ROSTER).args(["health", "--ready", "--wait", "60s", "--server", &address]).output().unwrap();

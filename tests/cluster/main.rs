@@ -29,6 +29,7 @@ mod large_values;
 mod loading_node;
 mod members;
 mod migration;
+mod non_voters;
 mod operators;
 mod paused_node;
 mod peer;

@@ -87,6 +87,7 @@ pub fn samples() -> Vec<Vec<u8>> {
             known,
             status_digest: 7,
             stale_for: 9,
+            peer_count: 0,
         })
     };
     let states = vec![

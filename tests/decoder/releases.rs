@@ -47,7 +47,7 @@ fn raft_messages_are_those_of_all_releases() {
     let node = Some(Node { high: 1, low: 2 });
     let (target, vote) = (Some(Identity { group: node, id: 3 }), Some(Ballot { term: 4, node: 5, committed: true }));
     let at = |index| Some(LogId { term: 4, node: 5, index });
-    let members = vec![Member { id: 3, address: "n3:8848".into(), node }];
+    let members = vec![Member { id: 3, address: "n3:8848".into(), node, non_voter: false }];
     let command = bytes::Bytes::from(raft_data::commands().swap_remove(0));
     let payloads = [
         None,

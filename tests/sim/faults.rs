@@ -87,7 +87,7 @@ impl World {
         self.observe();
     }
 
-    fn over_split(&mut self, set: u8, each: fn(&mut Self, usize, usize)) {
+    fn over_split(&mut self, set: u32, each: fn(&mut Self, usize, usize)) {
         let within = |host: usize| set >> host & 1 == 1;
         for from in 0..self.hosts.len() {
             for to in (0..self.hosts.len()).filter(|to| within(*to) != within(from)) {

@@ -1,6 +1,5 @@
 //! The list of members. Each host that can be reached gets a new list after a while.
 
-use compact_str::CompactString;
 use roster_engine::node::Input;
 
 use crate::{
@@ -83,6 +82,13 @@ impl World {
         self.later_at_host(after, host, AtHost::Members { incarnation });
     }
 
+    /// Tells the node of a host which `others` are members, and who votes.
+    pub fn feed_members(&mut self, host: usize, others: &[usize]) {
+        let entry = |member: &usize| (self.hosts[*member].address.clone(), self.plan.suffrage(*member));
+        let members = others.iter().chain([&host]).map(entry).collect();
+        self.feed(host, Input::Membership { members });
+    }
+
     /// A host gets the list of members, unless all running members are unreachable.
     pub fn told_members(&mut self, host: usize) {
         let others = self.others(host);
@@ -97,13 +103,12 @@ impl World {
             self.later_told(host);
             return;
         }
-        let members: Vec<CompactString> = others.iter().map(|other| self.hosts[*other].address.clone()).collect();
         if before.is_empty() {
             self.hosts[host].alone_until = self.now;
         }
         self.hosts[host].members = Some(others.clone());
         self.hosts[host].members_at = self.now;
-        self.feed(host, Input::Membership { members });
+        self.feed_members(host, &others);
         let incarnation = self.hosts[host].incarnation;
         for gone in before.iter().filter(|other| !others.contains(other)) {
             self.network.link_mut(host, *gone).close();

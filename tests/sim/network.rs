@@ -48,6 +48,8 @@ pub struct Network {
     wild: bool,
     links: Vec<Link>,
     chance: Chance,
+    /// How many messages were sent on streams.
+    pub sent: u64,
 }
 
 /// What happens to a message.
@@ -84,7 +86,7 @@ impl Network {
                 held: Vec::new(),
             }
         });
-        Self { hosts, wild, links: links.collect(), chance: Chance::new(seed, 3_000) }
+        Self { hosts, wild, links: links.collect(), chance: Chance::new(seed, 3_000), sent: 0 }
     }
 
     /// Random numbers that belong to no link.
@@ -124,6 +126,7 @@ impl Network {
 
     /// Decides what happens to a message on the stream between two hosts.
     pub fn send(&mut self, now: Micros, from: usize, to: usize) -> Fate {
+        self.sent += 1;
         let wild = self.wild;
         let link = self.link_mut(from, to);
         if link.in_flight >= IN_FLIGHT {

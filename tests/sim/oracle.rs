@@ -17,6 +17,8 @@ pub const TOLD: Micros = 3 * SECOND;
 pub struct Oracle {
     pub connections: BTreeMap<ClientId, Connection>,
     hosts: usize,
+    /// The first so many hosts vote.
+    voters: usize,
     pub members: Vec<bool>,
     /// When each host was last removed, and when it was added again.
     removals: Vec<Option<(Micros, Option<Micros>)>>,
@@ -65,10 +67,11 @@ struct Pair {
 }
 
 impl Oracle {
-    pub fn new(hosts: usize) -> Self {
+    pub fn new(hosts: usize, voters: usize) -> Self {
         Self {
             connections: BTreeMap::new(),
             hosts,
+            voters,
             members: vec![true; hosts],
             removals: vec![None; hosts],
             pairs: vec![Pair { troubled_since: Some(0), well_since: 0, trouble_from: 0 }; hosts * hosts],
@@ -211,12 +214,16 @@ impl Oracle {
         pair.troubled_since.unwrap_or(now).saturating_sub(pair.well_since)
     }
 
-    /// Whether this host and the members that work with it are a majority. Members that started after `gone` do not count,
+    /// The members that vote.
+    pub fn voters(&self) -> impl Iterator<Item = usize> + Clone {
+        (0..self.voters).filter(|host| self.members[*host])
+    }
+
+    /// Whether a majority of the voters works with this host. Voters that started after `gone` do not count,
     /// because they never knew the host that was gone by then.
     pub fn has_majority(&self, host: usize, gone: Micros) -> bool {
-        let members = (0..self.hosts).filter(|other| self.members[*other]);
         let works = |other: &usize| self.pairs[host * self.hosts + other].troubled_since.is_none();
-        let with = members.clone().filter(works).filter(|other| self.began[*other] < gone);
-        self.members[host] && with.count() * 2 > members.count()
+        let with = self.voters().filter(works).filter(|other| self.began[*other] < gone);
+        self.members[host] && with.count() * 2 > self.voters().count()
     }
 }

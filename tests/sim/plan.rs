@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use roster_model::Suffrage;
+
 use crate::{
     chance::Chance,
     client::Kind,
@@ -20,6 +22,8 @@ pub struct Plan {
     pub theme: Theme,
     /// The difference between the wall clock of each host and the true time, in milliseconds.
     pub skews: Vec<i64>,
+    /// The first so many hosts vote, and the others are non-voters.
+    pub voters: usize,
     pub clients: Vec<Kind>,
     pub services: u8,
     /// Whether the network also loses, repeats and reorders single messages.
@@ -68,7 +72,7 @@ pub enum Fault {
     },
     /// The hosts in the set and the others cannot reach each other.
     Split {
-        set: u8,
+        set: u32,
     },
     Slow {
         a: usize,
@@ -158,7 +162,13 @@ pub enum Theme {
 pub const SETTLES: Micros = (5 + 55 + 30 + 30 + 20) * SECOND;
 
 impl Plan {
+    /// The plan of a seed. `HOSTS` sets the number of hosts for all seeds.
     pub fn new(seed: u64) -> Self {
+        Self::sized(seed, |drawn| number("HOSTS", drawn) as usize)
+    }
+
+    /// The plan of a seed for another number of hosts. `size` gets the number that the seed has drawn.
+    pub fn sized(seed: u64, size: impl FnOnce(u64) -> usize) -> Self {
         let mut chance = Chance::new(seed, 1);
         let theme = match chance.below(100) {
             _ if Chance::new(seed, 6).percent(25) => Theme::Handover,
@@ -181,14 +191,16 @@ impl Plan {
             (_, 85..90) => 4,
             _ => 5,
         };
-        // `HOSTS` sets the number of hosts for all seeds.
-        let hosts = number("HOSTS", hosts) as usize;
+        let hosts = size(hosts);
+        assert!(hosts < u32::BITS as usize, "the hosts of a split are the bits of a number");
+        let voters = hosts.min(if Chance::new(seed, 10).percent(50) { 3 } else { 5 });
         let furthest = match theme {
             Theme::Clocks => [40_000, 2 * DAY_MILLIS][chance.index(2)],
             _ => [50, 2_000, 20_000][chance.index(3)],
         };
         let skews = (0..hosts).map(|_| chance.below(furthest) as i64 - furthest as i64 / 2).collect();
-        let count = chance.within(4, 9);
+        // Most hosts of a large cluster have a client too.
+        let count = chance.within(4, 9) + hosts.saturating_sub(5) as u64 / 2;
         let kind = |_| match theme {
             Theme::Handover if chance.percent(60) => Kind::Eager,
             _ => Kind::SDKS[chance.index(Kind::SDKS.len())],
@@ -199,6 +211,7 @@ impl Plan {
             seed,
             theme,
             skews,
+            voters,
             clients,
             services: chance.within(1, 4) as u8,
             wild: matches!(theme, Theme::Storm | Theme::Cuts) && chance.percent(30),
@@ -212,6 +225,11 @@ impl Plan {
         plan
     }
 
+    /// Whether a host votes.
+    pub fn suffrage(&self, host: usize) -> Suffrage {
+        Suffrage::from_non_voter(host >= self.voters)
+    }
+
     /// The same plan with other actions.
     pub fn with(&self, actions: Vec<Action>) -> Self {
         Self { actions, ..self.clone() }
@@ -220,9 +238,9 @@ impl Plan {
 
 impl fmt::Display for Plan {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { seed, theme, skews, clients, services, wild, .. } = self;
+        let Self { seed, theme, skews, voters, clients, services, wild, .. } = self;
         writeln!(out, "seed {seed}: {theme:?}, {} hosts with clocks off by {skews:?} ms, wild: {wild}", skews.len())?;
-        writeln!(out, "{services} services, clients {clients:?}")?;
+        writeln!(out, "{voters} voters, {services} services, clients {clients:?}")?;
         for Action { at, deed } in &self.actions {
             write!(out, "  {:>9.3} s  ", *at as f64 / SECOND as f64)?;
             match deed {

@@ -18,6 +18,7 @@ fn empty_plan(seed: u64, theme: Theme, skews: &[i64], clients: &[Kind], services
         seed,
         theme,
         skews: skews.to_vec(),
+        voters: skews.len(),
         clients: clients.to_vec(),
         services,
         wild: false,

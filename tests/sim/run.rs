@@ -19,6 +19,8 @@ pub struct Outcome {
     pub failure: Option<String>,
     /// Simulated seconds, multiplied by the number of hosts.
     pub cluster_seconds: u64,
+    /// How many messages the nodes sent to each other.
+    pub messages: u64,
     pub trace: Vec<String>,
     pub moves: Moves,
 }
@@ -57,6 +59,7 @@ fn run_world(plan: &Plan, mut world: World) -> Outcome {
     Outcome {
         failure: world.failure.take().or(panicked),
         cluster_seconds: simulated * plan.skews.len() as u64,
+        messages: world.network.sent,
         trace: world.trace.take().unwrap_or_default(),
         moves: world.properties.watchers.moves,
     }
@@ -112,7 +115,10 @@ pub fn explain(plan: &Plan) -> String {
     let (seed, origins) = (plan.seed, if plan.origins.is_some() { " SIM_ORIGINS=1" } else { "" });
     let Some(failure) = quietly(|| run(plan).failure) else { return format!("seed {seed} does not fail") };
     let (plan, failure) = quietly(|| shrink(plan, &failure));
-    format!("{plan}\n{failure}\nagain: SIM_SEED={seed}{origins} cargo test -p roster-sim replay -- --nocapture\n")
+    let hosts = plan.skews.len();
+    format!(
+        "{plan}\n{failure}\nagain: HOSTS={hosts} SIM_SEED={seed}{origins} cargo test -p roster-sim replay -- --nocapture\n"
+    )
 }
 
 /// Hides the messages of panics, because they are reported as failures.

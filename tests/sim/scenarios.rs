@@ -20,11 +20,12 @@ fn at(millis: u64) -> Micros {
 }
 
 /// A plan whose clients have begun, and whose faults end after 12 s.
-fn short_plan(seed: u64, hosts: usize, clients: &[Kind]) -> Plan {
+pub fn short_plan(seed: u64, hosts: usize, clients: &[Kind]) -> Plan {
     let mut plan = Plan {
         seed,
         theme: Theme::Handover,
         skews: vec![0; hosts],
+        voters: hosts,
         clients: clients.to_vec(),
         services: 1,
         wild: false,

@@ -218,7 +218,7 @@ fn draw(plan: &Plan, chance: &mut Chance) -> Fault {
         24..38 => Fault::Pause { host },
         38..50 => Fault::Stop { host },
         50..62 if hosts > 1 => Fault::Cut { from: host, to: other },
-        62..78 if hosts > 1 => Fault::Split { set: chance.within(1, (1 << hosts) - 2) as u8 },
+        62..78 if hosts > 1 => Fault::Split { set: chance.within(1, (1 << hosts) - 2) as u32 },
         78..84 if hosts > 1 => Fault::Slow { a: host, b: other, by: chance.within(20 * MILLI, 600 * MILLI) },
         84..90 if hosts > 1 => Fault::Break { from: host, to: other },
         _ => {

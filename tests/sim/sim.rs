@@ -15,6 +15,7 @@ mod exhaustive;
 mod faults;
 mod forwarding;
 mod host;
+mod large_clusters;
 mod membership;
 mod names;
 mod network;

@@ -86,7 +86,7 @@ impl World {
             hosts: Host::all(plan),
             network: Network::new(plan.seed, hosts, plan.wild),
             clients: clients.map(|(number, kind)| Client::new(plan.seed, number, *kind)).collect(),
-            oracle: Oracle::new(hosts),
+            oracle: Oracle::new(hosts, plan.voters),
             properties: Properties::default(),
             databases: Databases::new(plan),
             origins: plan.origins.map(|how| Origins::new(plan, how)),
@@ -194,6 +194,10 @@ impl World {
         self.oracle.started(host, self.now);
         for to in (0..self.hosts.len()).filter(|to| *to != host) {
             self.network.link_mut(host, to).close();
+        }
+        if self.plan.voters < self.hosts.len() {
+            // A real node reads who votes from its Raft store, before it dials.
+            self.feed_members(host, &members);
         }
         for to in members {
             self.later_at_host(1_000, host, AtHost::Dial { incarnation, to });

@@ -1,8 +1,10 @@
 # ../../kubernetes.yaml is generated from these defaults. After a change, run `tests/deploy/check --write`.
 
-# Number of nodes. Use an odd number. Additional nodes join by themselves. Before you reduce the number, let the last nodes
-# leave (docs/guides/members.md).
+# Number of nodes. Up to maxVoters, use an odd number. Additional nodes join by themselves. Before you reduce the number, let
+# the last nodes leave (docs/guides/members.md).
 replicas: 3
+# The first so many pods vote, and all later ones join as non-voters. Use 3 or 5. It does not change pods that have joined.
+maxVoters: 5
 # Number of nodes that bootstrap the cluster together at the first start, or all if there are fewer. Do not change it later.
 initialMembers: 3
 # An upgrade that replaces pods is refused while a node is not available. For an upgrade that repairs the node, set this to the

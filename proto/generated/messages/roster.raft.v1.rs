@@ -55,6 +55,9 @@ pub struct StatusAnswer {
     /// The main addresses of `members`.
     #[prost(string, repeated, tag = "14")]
     pub addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Whether the node was started to join as a non-voter.
+    #[prost(bool, tag = "15")]
+    pub non_voter: bool,
 }
 /// Which member of which group a node is.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -73,6 +76,9 @@ pub struct AssignRequest {
     /// The disk id of the node that is meant. A node with another disk id refuses.
     #[prost(message, optional, tag = "2")]
     pub node: ::core::option::Option<super::super::peer::v1::Node>,
+    /// Whether the group has added the node as a non-voter.
+    #[prost(bool, tag = "3")]
+    pub non_voter: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AssignAnswer {
@@ -147,6 +153,9 @@ pub struct Member {
     pub address: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "3")]
     pub node: ::core::option::Option<super::super::peer::v1::Node>,
+    /// Whether it stays without a vote after it has caught up. Needs cluster version 3.
+    #[prost(bool, tag = "4")]
+    pub non_voter: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct StoredMembership {
@@ -402,7 +411,7 @@ pub struct ChangeRequest {
     /// How long the caller waits, in milliseconds.
     #[prost(uint64, tag = "4")]
     pub timeout: u64,
-    #[prost(oneof = "change_request::Change", tags = "1, 2, 3")]
+    #[prost(oneof = "change_request::Change", tags = "1, 2, 3, 5")]
     pub change: ::core::option::Option<change_request::Change>,
 }
 /// Nested message and enum types in `ChangeRequest`.
@@ -415,6 +424,8 @@ pub mod change_request {
         Leave(super::Leave),
         #[prost(message, tag = "3")]
         Transfer(super::TransferTo),
+        #[prost(message, tag = "5")]
+        SetSuffrage(super::SetSuffrage),
     }
 }
 /// Adds a node without data.
@@ -434,6 +445,14 @@ pub struct Leave {
 pub struct TransferTo {
     #[prost(string, tag = "1")]
     pub address: ::prost::alloc::string::String,
+}
+/// Promotes a member to a voter, or demotes it to a non-voter.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetSuffrage {
+    #[prost(string, tag = "1")]
+    pub address: ::prost::alloc::string::String,
+    #[prost(bool, tag = "2")]
+    pub non_voter: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ChangeAnswer {

@@ -98,7 +98,7 @@ fn as_actuator(body: &Value) -> Response {
 #[cfg(test)]
 mod tests {
     use roster_engine::membership::Peer;
-    use roster_model::{Incarnation, NodeId};
+    use roster_model::{Incarnation, NodeId, Suffrage};
     use roster_wire::peer::{MemberState, Phase};
 
     use super::*;
@@ -113,7 +113,8 @@ mod tests {
             ..Peer::unheard(address.into())
         };
         let peers = vec![peer("n1:1", false), peer("n2:1", true)];
-        let mut cluster = Cluster { this, address: "own:1".into(), phase: Phase::Serving, peers };
+        let mut cluster =
+            Cluster { this, address: "own:1".into(), phase: Phase::Serving, suffrage: Suffrage::Voter, peers };
         assert_eq!(health_of("UP", &cluster), json!({"status": "UP", "details": {"clockSkewed": ["n2:1"]}}));
         cluster.peers.pop();
         assert_eq!(health_of("UP", &cluster), json!({"status": "UP"}));

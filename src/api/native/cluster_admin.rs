@@ -7,7 +7,7 @@ use axum::{
 };
 use base64::prelude::{BASE64_STANDARD, Engine};
 use roster_cluster::raft::{Backup, GroupError, MemberChange};
-use roster_model::{ChangedBy, HostPort};
+use roster_model::{ChangedBy, HostPort, Suffrage};
 use roster_ops::configs::batch::{BatchError, BatchSender};
 use roster_wire::raft::decode;
 use serde::Deserialize;
@@ -26,11 +26,25 @@ fn address(text: &str) -> Result<String, ApiError> {
     Ok(address.to_string())
 }
 
+/// The `address` that the JSON body of a request must have.
+fn address_in_body(context: &Context) -> Result<String, ApiError> {
+    let named: AddressBody = context.body()?;
+    address(&named.address.unwrap_or_default())
+}
+
 /// `POST /roster/v1/cluster/members` with `{"address": "host:port"}`: adds the new node at this address to the cluster.
 pub(crate) async fn join(context: &Context) -> ApiResult {
-    let named: AddressBody = context.body()?;
-    let joining = address(&named.address.unwrap_or_default())?;
-    change(&context.api, MemberChange::Join(joining)).await
+    change(&context.api, MemberChange::Join(address_in_body(context)?)).await
+}
+
+/// `POST /roster/v1/cluster/promote` with `{"address": "host:port"}`: makes this member a voter.
+pub(crate) async fn promote(context: &Context) -> ApiResult {
+    change(&context.api, MemberChange::SetSuffrage(address_in_body(context)?, Suffrage::Voter)).await
+}
+
+/// `POST /roster/v1/cluster/demote` with `{"address": "host:port"}`: makes this member a non-voter.
+pub(crate) async fn demote(context: &Context) -> ApiResult {
+    change(&context.api, MemberChange::SetSuffrage(address_in_body(context)?, Suffrage::NonVoter)).await
 }
 
 /// `DELETE /roster/v1/cluster/members?address=host:port`: removes a node from the cluster.

@@ -29,13 +29,14 @@ fn state_name(state: MemberState) -> &'static str {
 
 /// The status of another node as JSON. [`MemberDetail`] describes the fields.
 fn member(detail: MemberDetail) -> Value {
-    let Peer { address, incarnation, state, phase, skewed, .. } = detail.peer;
+    let Peer { address, incarnation, state, phase, suffrage, skewed, .. } = detail.peer;
     json!({
         "address": address,
         "id": incarnation.map(|incarnation| incarnation.node.to_string()),
         "since": incarnation.map(|incarnation| incarnation.since),
         "state": state_name(state),
         "phase": phase_name(phase),
+        "nonVoter": suffrage.is_non_voter(),
         "skewed": skewed,
         "linked": detail.linked,
         "heard": detail.heard,
@@ -48,7 +49,10 @@ fn member(detail: MemberDetail) -> Value {
 
 /// The status of the Raft group as JSON. Most fields are missing while this node is not part of the group.
 fn raft_group(Status { part, why, member, problems }: Status) -> Value {
-    let voter = |KnownMember { id, address, node, votes, matched }| json!({"id": id, "address": address, "node": node.to_string(), "votes": votes, "matched": matched});
+    let voter = |KnownMember { id, address, node, votes, suffrage, matched }| {
+        json!({"id": id, "address": address, "node": node.to_string(), "votes": votes,
+            "nonVoter": suffrage.is_non_voter(), "matched": matched})
+    };
     let mut group = member.map_or(json!({}), |status| {
         json!({
             "group": format!("{:032x}", status.group),
@@ -85,7 +89,7 @@ fn to_json(cluster: &Cluster, members: Vec<MemberDetail>, raft: Status) -> Value
     let Incarnation { node, since } = cluster.this;
     json!({
         "node": {"id": node.to_string(), "since": since, "address": cluster.address, "phase": phase_name(cluster.phase),
-            "newestVersion": ClusterVersion::NEWEST},
+            "nonVoter": cluster.suffrage.is_non_voter(), "newestVersion": ClusterVersion::NEWEST},
         "members": members.into_iter().map(member).collect::<Value>(),
         "raft": raft_group(raft),
     })
@@ -100,20 +104,27 @@ pub(crate) async fn show(context: &Context) -> ApiResult {
 
 #[cfg(test)]
 mod tests {
-    use roster_model::NodeId;
+    use roster_model::{NodeId, Suffrage};
 
     use super::*;
 
     #[test]
     fn a_member_is_shown_with_all_details() {
         let this = Incarnation { node: NodeId(1), since: 7 };
-        let cluster = Cluster { this, address: "n1:1".into(), phase: Phase::Loading, peers: Vec::new() };
+        let cluster = Cluster {
+            this,
+            address: "n1:1".into(),
+            phase: Phase::Loading,
+            suffrage: Suffrage::Voter,
+            peers: Vec::new(),
+        };
         let heard = Peer {
             listed_address: "n2:1".into(),
             address: "n2:1".into(),
             incarnation: Some(Incarnation { node: NodeId(2), since: 9 }),
             state: MemberState::Suspect,
             phase: Phase::Leaving,
+            suffrage: Suffrage::NonVoter,
             skewed: true,
         };
         let never = Peer { phase: Phase::Serving, ..Peer::unheard("n3:1".into()) };
@@ -131,12 +142,12 @@ mod tests {
         assert_eq!(
             shown["node"],
             json!({"id": id('1'), "since": 7, "address": "n1:1", "phase": "loading",
-            "newestVersion": ClusterVersion::NEWEST})
+            "nonVoter": false, "newestVersion": ClusterVersion::NEWEST})
         );
         assert_eq!(
             shown["members"][0],
             json!({"address": "n2:1", "id": id('2'), "since": 9, "state": "suspect", "phase": "leaving", "skewed": true,
-                "linked": true, "heard": 5, "owns": 3, "behind": 2, "verified": 10, "hasAll": null})
+                "nonVoter": true, "linked": true, "heard": 5, "owns": 3, "behind": 2, "verified": 10, "hasAll": null})
         );
         assert_eq!(shown["members"][1]["id"], json!(null));
         assert_eq!(shown["members"][1]["state"], "down");

@@ -142,6 +142,8 @@ routes! {
     Get "/cluster/trend" GetClusterTrend insight::cluster_trend, [WITHIN], while_loading: true;
     Post "/cluster/members" JoinCluster cluster_admin::join, [NODE.required()], while_loading: true, timeout: OPERATION_REQUEST_TIMEOUT;
     Delete "/cluster/members" RemoveNode cluster_admin::remove, [NODE.required()], while_loading: true, timeout: OPERATION_REQUEST_TIMEOUT;
+    Post "/cluster/promote" PromoteNode cluster_admin::promote, [NODE.required()], while_loading: true, timeout: OPERATION_REQUEST_TIMEOUT;
+    Post "/cluster/demote" DemoteNode cluster_admin::demote, [NODE.required()], while_loading: true, timeout: OPERATION_REQUEST_TIMEOUT;
     Post "/cluster/leader" TransferLeadership cluster_admin::transfer, [NODE], while_loading: true, timeout: OPERATION_REQUEST_TIMEOUT;
     Post "/cluster/rebalance" BalanceConnections cluster_admin::rebalance, [], timeout: OPERATION_REQUEST_TIMEOUT;
     Post "/cluster/snapshot" WriteSnapshot cluster_admin::snapshot, [], while_loading: true, timeout: OPERATION_REQUEST_TIMEOUT;

@@ -13,7 +13,7 @@ use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
 use anyhow::{Context, Result, ensure};
 use futures_util::{StreamExt, stream};
 use roster_chaos::client::{CallCounters, CallError, ClientInstance, NacosClient, PushCallback};
-use roster_process::{ProcessStats, ResourceMeter, terminal::say, this_program};
+use roster_process::{ClusterSize, ProcessStats, ResourceMeter, terminal::say, this_program};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::time::{self, Instant};
 
@@ -65,7 +65,7 @@ pub async fn run(session: &BenchSession, args: &FleetWorkload) -> Result<Vec<Run
     allow_open_files(args.clients)?;
     let mut runs = Vec::new();
     for binary in args.against.iter().chain([&this_program()?]) {
-        let mut nodes = TemporaryCluster::start(binary, NODES, &std::env::temp_dir(), &[])?;
+        let mut nodes = TemporaryCluster::start(binary, ClusterSize::voters(NODES), &std::env::temp_dir(), &[])?;
         let mut own = session.again(runs.len());
         own.target = BenchTarget::parse(&nodes.addresses(), nodes.pids(), session.target.timeout)?;
         runs.push(run_phases(&own, args, &mut nodes).await?.headed(binary.display().to_string()));

@@ -16,7 +16,7 @@ use futures_util::{StreamExt as _, stream};
 use reqwest::Method;
 use roster_chaos::client::{ServerEndpoint, flood, ignore_pushes};
 use roster_process::{
-    CpuLimit,
+    ClusterSize, CpuLimit,
     terminal::{print, say},
     this_program,
 };
@@ -158,7 +158,7 @@ impl OverloadScenario {
         if args.binary.is_none() {
             flags.push("--rebalance-interval=0s".to_owned());
         }
-        let cluster = TemporaryCluster::start(&binary, NODES, &std::env::temp_dir(), &flags)?;
+        let cluster = TemporaryCluster::start(&binary, ClusterSize::voters(NODES), &std::env::temp_dir(), &flags)?;
         let admin = AdminClient::connect(cluster.addresses()).await?;
         let endpoints = admin.create_user("shop").await?;
         let of_other_user = admin.create_user("batch").await?;

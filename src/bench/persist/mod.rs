@@ -16,7 +16,7 @@ use load::{PersistLoad, WriteTarget};
 use raft_status::RaftStatus;
 use roster_chaos::client::CallError;
 use roster_model::ContextPath;
-use roster_process::{ProcessStats, this_program};
+use roster_process::{ClusterSize, ProcessStats, this_program};
 pub use temporary_cluster::TemporaryCluster;
 use tokio_util::sync::CancellationToken;
 
@@ -50,7 +50,7 @@ impl PersistWorkload {
         if let Some(entries) = self.snapshot_entries {
             more.extend(["--snapshot-entries".to_owned(), entries.to_string()]);
         }
-        TemporaryCluster::start(&this_program()?, NODES, &self.load.dir(), &more)
+        TemporaryCluster::start(&this_program()?, ClusterSize::voters(NODES), &self.load.dir(), &more)
     }
 }
 

@@ -10,7 +10,7 @@ use std::{
 };
 
 use anyhow::{Context, Result};
-use roster_process::{ChildProcess, NodeLauncher, free_ports, terminal::say};
+use roster_process::{ChildProcess, ClusterSize, NodeLauncher, free_ports, terminal::say};
 
 /// The running nodes.
 pub struct TemporaryCluster {
@@ -20,20 +20,24 @@ pub struct TemporaryCluster {
 }
 
 impl TemporaryCluster {
-    /// Starts `count` nodes with their data in a new directory in `below`, without waiting until they are ready. `more`
+    /// Starts the nodes with their data in a new directory in `below`, without waiting until they are ready. `more`
     /// are additional arguments of each node. The nodes also inherit `ROSTER_*` settings from the environment.
-    pub fn start(binary: &Path, count: usize, below: &Path, more: &[String]) -> Result<Self> {
-        let ports = free_ports(count)?;
+    pub fn start(binary: &Path, size: ClusterSize, below: &Path, more: &[String]) -> Result<Self> {
+        let ports = free_ports(size.nodes())?;
         let dir = below.join(format!("roster-bench-{}-{}", std::process::id(), ports[0]));
         fs::create_dir(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
-        let peers = ports.iter().copied().map(address).collect::<Vec<_>>().join(",");
-        let launcher = |port: u16| {
-            let mut launcher = NodeLauncher::new(Command::new(binary), port, &dir.join(port.to_string()))
-                .member_of(&peers, &address(port));
+        let voters = ports[..size.voters].iter().copied().map(address).collect::<Vec<_>>().join(",");
+        let launcher = |(number, port): (usize, u16)| {
+            let launcher = NodeLauncher::new(Command::new(binary), port, &dir.join(port.to_string()));
+            let mut launcher = if number < size.voters {
+                launcher.member_of(&voters, &address(port))
+            } else {
+                launcher.non_voter_of(&voters, &address(port))
+            };
             launcher.command.args(["--log", "error"]).args(more);
             (port, launcher)
         };
-        let mut own = Self { launchers: ports.into_iter().map(launcher).collect(), dir, nodes: Vec::new() };
+        let mut own = Self { launchers: ports.into_iter().enumerate().map(launcher).collect(), dir, nodes: Vec::new() };
         own.restart()?;
         Ok(own)
     }
@@ -57,7 +61,7 @@ impl TemporaryCluster {
         &self.dir
     }
 
-    /// The main address of each node.
+    /// The main address of each node, beginning with the voters.
     pub fn addresses(&self) -> Vec<String> {
         self.launchers.iter().map(|(port, _)| address(*port)).collect()
     }

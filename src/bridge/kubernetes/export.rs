@@ -18,7 +18,6 @@ use kube::{
 };
 use roster_engine::{import::may_export, registry::address, task::DelayedTasks};
 use roster_model::{Instance, Millis, Origin};
-use roster_wire::peer::MemberState;
 use tokio::time::{sleep, timeout};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -170,12 +169,10 @@ impl KubernetesSession<'_> {
         }
     }
 
-    /// Whether this node may write slices: it has loaded the registry, and reaches a majority of the members. Otherwise
+    /// Whether this node may write slices: it has loaded the registry, and reaches a majority of the voters. Otherwise
     /// two parts of a split cluster would overwrite each other's slices.
     fn may_write(&self) -> bool {
-        let peers = &self.task.runtime().cluster().peers;
-        2 * peers.iter().filter(|peer| peer.state == MemberState::Up).count() >= peers.len()
-            && self.task.runtime().reader().complete().is_ok()
+        self.task.runtime().cluster().reaches_majority() && self.task.runtime().reader().complete().is_ok()
     }
 
     /// Creates, updates and deletes this cluster's EndpointSlices of one Service to match the registry. Returns the

@@ -77,7 +77,7 @@ impl Injector {
     }
 
     /// Chooses a follower whose files can be damaged safely: `wanted`, or the next node if `wanted` is the leader.
-    /// First waits until all nodes vote and have applied what the leader has committed so far. Fails if that takes
+    /// First waits until all nodes have joined and applied what the leader has committed so far. Fails if that takes
     /// longer than `READY`.
     async fn healthy_follower(&self, wanted: usize) -> Result<usize> {
         let count = self.nodes.all.len();

@@ -57,6 +57,7 @@ impl Injector {
             | FaultKind::EmptiedDisk
             | FaultKind::FullDisk
             | FaultKind::FailingSync => self.any(),
+            FaultKind::KillNonVoters => self.rng.below(self.nodes.size.voters),
             FaultKind::ClockJump => return self.draw_jump().await,
             FaultKind::CutOff | FaultKind::Halves | FaultKind::OneWay | FaultKind::SlowLink => self.any_running(),
             FaultKind::Delay
@@ -85,10 +86,11 @@ impl Injector {
     pub(crate) async fn inject(&mut self, fault: TargetedFault) -> Result<()> {
         let nodes = self.nodes.clone();
         // No quorum survives a disk that lies while other voters are away, so these faults take turns. And a node that
-        // is cut off cannot tell the reset of its only proxied connection from a dead client.
+        // is cut off cannot tell the reset of its only proxied connection from a dead client. The last two voters need
+        // each other to commit a write.
         let takes_turn = fault.kind.group() == FaultGroup::Network
             || fault.kind.changes_files()
-            || fault.kind == FaultKind::ProxyReset;
+            || matches!(fault.kind, FaultKind::ProxyReset | FaultKind::KillNonVoters);
         let _turn = if takes_turn { Some(nodes.network_turn.acquire().await?) } else { None };
         let from = self.journal.seconds();
         let done = self.dispatch(fault).await;
@@ -109,12 +111,14 @@ impl Injector {
 
     /// Dispatches a fault to the method that injects and repairs it.
     async fn dispatch(&mut self, TargetedFault { kind, node, jump }: TargetedFault) -> Result<Injection> {
+        let size = self.nodes.size;
         let around = |from, to| from == node || to == node;
         match kind {
             FaultKind::KillFollower | FaultKind::KillLeader => self.kill(&[node], Duration::from_secs(1)).await,
             FaultKind::SlowRestart => self.kill(&[node], Duration::from_secs(12)).await,
-            FaultKind::KillMajority => self.kill_some(node, self.nodes.all.len() / 2 + 1).await,
-            FaultKind::KillAll => self.kill_some(node, self.nodes.all.len()).await,
+            FaultKind::KillMajority => self.kill_some(node, size.voters / 2 + 1, size.voters).await,
+            FaultKind::KillAll => self.kill_some(node, size.nodes(), size.nodes()).await,
+            FaultKind::KillNonVoters => self.kill_non_voters(node).await,
             FaultKind::Terminate => self.terminate(node).await,
             FaultKind::Upgrade => self.switch(node, Release::ThisHeldBack, Release::Previous).await,
             FaultKind::Rollback => self.switch(node, Release::Previous, Release::ThisHeldBack).await,

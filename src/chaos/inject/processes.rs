@@ -3,9 +3,11 @@
 use std::{os::unix::process::ExitStatusExt, time::Duration};
 
 use anyhow::{Context, Result, ensure};
+use bytes::Bytes;
+use reqwest::Method;
 use roster_process::CpuLimit;
 use rustix::process::Signal;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{Injection, Injector, name};
 use crate::{
@@ -16,6 +18,9 @@ use crate::{
 pub(super) const PAUSED: Duration = Duration::from_secs(6);
 pub(super) const FROZEN: Duration = Duration::from_secs(22);
 const AWAY: Duration = Duration::from_millis(500);
+/// How long the remaining nodes need to confirm that others are dead, and how long they may then need for a write.
+const CONFIRMED: Duration = Duration::from_secs(3);
+const WRITTEN: Duration = Duration::from_secs(15);
 /// How long a clock stays wrong.
 const JUMPED: Duration = Duration::from_secs(6);
 /// How long a node may take to notice its broken disk, and how long the disk stays broken.
@@ -24,20 +29,47 @@ const BROKEN: Duration = Duration::from_secs(3);
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Injector {
-    /// Kills `count` consecutive nodes, beginning at `first`, and restarts them shortly after.
-    pub(super) async fn kill_some(&mut self, first: usize, count: usize) -> Result<Injection> {
-        let nodes: Vec<usize> = (0..count).map(|step| (first + step) % self.nodes.all.len()).collect();
+    /// Kills `count` consecutive nodes of the first `among`, beginning at `first`, and restarts them shortly after.
+    pub(super) async fn kill_some(&mut self, first: usize, count: usize, among: usize) -> Result<Injection> {
+        let nodes: Vec<usize> = (0..count).map(|step| (first + step) % among).collect();
         self.kill(&nodes, AWAY).await
     }
 
     /// Kills these nodes with SIGKILL, restarts them after `away`, and waits until they are ready.
     pub(super) async fn kill(&mut self, nodes: &[usize], away: Duration) -> Result<Injection> {
+        self.kill_during(nodes, sleep(away)).await
+    }
+
+    /// Kills all non-voters and the node `voter`, and restarts them after a persistent write at another voter. The voter
+    /// dies too, because the others would otherwise be a majority of most clusters anyway. Fails if no write succeeds.
+    pub(super) async fn kill_non_voters(&self, voter: usize) -> Result<Injection> {
+        let size = self.nodes.size;
+        let nodes: Vec<usize> = (0..size.nodes()).filter(|node| *node == voter || *node >= size.voters).collect();
+        let survivor = &self.nodes.all[(voter + 1) % size.voters].main;
+        let target = format!("/nacos/v1/cs/configs?dataId=quorum&group=chaos&content={}", self.journal.seconds());
+        let write = async {
+            while !matches!(self.nodes.http.call(Method::POST, survivor, &target, Bytes::new()).await, Ok((200, _))) {
+                sleep(POLL_INTERVAL).await;
+            }
+        };
+        let mut is_written = false;
+        let meanwhile = async {
+            sleep(CONFIRMED).await;
+            is_written = timeout(WRITTEN, write).await.is_ok();
+        };
+        let Injection { target, evidence } = self.kill_during(&nodes, meanwhile).await?;
+        ensure!(is_written, "no persistent write succeeded within {WRITTEN:?} while {target} were dead");
+        Ok(Injection { target, evidence: evidence.map(|killed| format!("{killed}; a write succeeded meanwhile")) })
+    }
+
+    /// Kills these nodes with SIGKILL, restarts them when `meanwhile` has ended, and waits until they are ready.
+    async fn kill_during(&self, nodes: &[usize], meanwhile: impl Future<Output = ()>) -> Result<Injection> {
         let mut were_killed = true;
         for node in nodes {
             let status = self.nodes.all[*node].kill()?;
             were_killed &= status.signal() == Some(Signal::KILL.as_raw());
         }
-        sleep(away).await;
+        meanwhile.await;
         for node in nodes {
             self.nodes.launch(*node)?;
         }
@@ -91,7 +123,7 @@ impl Injector {
         Ok(Injection { target: name(node), evidence: Some(self.rejoined(node, before).await?) })
     }
 
-    /// Waits until `node` is a Raft voter with another id than its old id `before`. Returns a sentence with both ids,
+    /// Waits until `node` is a Raft member with another id than its old id `before`. Returns a sentence with both ids,
     /// as evidence for the report. Fails after `READY`.
     pub(super) async fn rejoined(&self, node: usize, before: u64) -> Result<String> {
         let until = Instant::now() + READY;
@@ -141,13 +173,13 @@ impl Injector {
         self.nodes.all[node].shim.as_ref().context("no library is preloaded into the nodes")
     }
 
-    /// Asks a node for its Raft id. `None` if the node is no voter or does not answer.
+    /// Asks a node for its Raft id. `None` if the node does not answer, or is not the voter or non-voter that it should be.
     pub(super) async fn member(&self, node: usize) -> Option<u64> {
         let cluster = self.nodes.cluster(node).await?;
         let raft = &cluster["raft"];
-        let votes =
-            raft["voters"].as_array()?.iter().any(|member| member["id"] == raft["id"] && member["votes"] == true);
-        raft["id"].as_u64().filter(|_| votes)
+        let own = raft["voters"].as_array()?.iter().find(|member| member["id"] == raft["id"])?;
+        let expected = if node < self.nodes.size.voters { "votes" } else { "nonVoter" };
+        raft["id"].as_u64().filter(|_| own[expected] == true)
     }
 }
 

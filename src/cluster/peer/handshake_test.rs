@@ -1,5 +1,6 @@
 //! Handshakes of nodes that match, and of those that do not.
 
+use roster_model::Suffrage;
 use roster_wire::peer::Phase;
 use tokio::io::duplex;
 
@@ -10,7 +11,13 @@ fn credentials(id: u128, cluster: &str, secret: &str) -> NodeCredentials {
     let this = Incarnation { node: NodeId(id), since: 5 };
     NodeCredentials::new(
         &settings,
-        &Cluster { this, address: "n:8848".into(), phase: Phase::Serving, peers: Vec::new() },
+        &Cluster {
+            this,
+            address: "n:8848".into(),
+            phase: Phase::Serving,
+            suffrage: Suffrage::Voter,
+            peers: Vec::new(),
+        },
     )
 }
 

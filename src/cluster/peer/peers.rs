@@ -12,7 +12,7 @@ use compact_str::CompactString;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use roster_engine::node::{Input, Write};
-use roster_model::{Incarnation, NodeId};
+use roster_model::{Incarnation, NodeId, Suffrage};
 use roster_net::grpc::peer_client::PeerClient;
 use roster_runtime::{LogLimit, metrics::names, propagate_panic};
 use roster_wire::{peer::Message, proto::peer::AuthorizeRequest};
@@ -73,17 +73,17 @@ impl Peers {
             by_address,
             core,
         };
-        peers.links.send_replace(peers.links_to(&settings.members)?);
+        peers.links.send_replace(peers.links_to(settings.members.iter())?);
         Ok(Arc::new(peers))
     }
 
     /// Replaces the list of the other members. Tells the node, connects to new members and disconnects removed ones.
-    /// Ignores the address of this node. If an address is illegal, nothing changes.
-    pub fn set_members(&self, members: &[CompactString]) -> Result<(), AddressError> {
+    /// The entry of this node only tells it whether it votes. If an address is illegal, nothing changes.
+    pub fn set_members(&self, members: BTreeMap<CompactString, Suffrage>) -> Result<(), AddressError> {
         let _changing = self.changing.lock();
-        let links = self.links_to(members)?;
+        let links = self.links_to(members.keys())?;
         // The node first: it ignores links to nodes that it does not know.
-        feed_node(&*self.core, Input::Membership { members: members.to_vec() });
+        feed_node(&*self.core, Input::Membership { members });
         self.links.send_if_modified(|before| {
             let is_other = !before.iter().map(Arc::as_ptr).eq(links.iter().map(Arc::as_ptr));
             *before = links;
@@ -94,9 +94,9 @@ impl Peers {
 
     /// Builds the list of links for these addresses, without this node and without duplicates. Reuses existing links,
     /// and neither connects nor stores the list. Fails for an illegal address.
-    fn links_to(&self, members: &[CompactString]) -> Result<PeerLinks, AddressError> {
+    fn links_to<'a>(&self, members: impl Iterator<Item = &'a CompactString>) -> Result<PeerLinks, AddressError> {
         let own = self.core.cluster().address.clone();
-        let others: BTreeSet<&CompactString> = members.iter().filter(|address| **address != own).collect();
+        let others: BTreeSet<&CompactString> = members.filter(|address| **address != own).collect();
         let before = self.links();
         let link = |address: &CompactString| {
             let known = before.iter().find(|link| link.address == *address);

@@ -141,7 +141,7 @@ mod tests {
         BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, date_time_ymd,
     };
     use roster_engine::membership::Cluster;
-    use roster_model::{Incarnation, NodeId};
+    use roster_model::{Incarnation, NodeId, Suffrage};
     use roster_net::tls::{RootCertStore, TlsFiles, client, roots};
     use roster_wire::peer::Phase;
     use tokio::io::duplex;
@@ -203,7 +203,13 @@ mod tests {
         let [caller, called] = tls.map(|tls| {
             let settings = PeerSettings { tls: tls.map(Arc::new), ..PeerSettings::default() };
             let this = Incarnation { node: NodeId(ids.next().expect("endless")), since: 5 };
-            let cluster = Cluster { this, address: "n:8848".into(), phase: Phase::Serving, peers: Vec::new() };
+            let cluster = Cluster {
+                this,
+                address: "n:8848".into(),
+                phase: Phase::Serving,
+                suffrage: Suffrage::Voter,
+                peers: Vec::new(),
+            };
             handshake::NodeCredentials::new(&settings, &cluster)
         });
         let (one, two) = duplex(100_000);

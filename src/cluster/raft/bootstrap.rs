@@ -12,7 +12,7 @@ use std::{collections::BTreeMap, time::Duration};
 use compact_str::CompactString;
 use futures_util::future::join_all;
 use openraft::errors::{InitializeError, RaftError};
-use roster_model::{ClusterVersion, NodeId, limits::OPERATION_TIMEOUT};
+use roster_model::{ClusterVersion, NodeId, Suffrage, limits::OPERATION_TIMEOUT};
 use roster_net::is_refused;
 use roster_runtime::random_bits;
 use roster_wire::{
@@ -50,6 +50,8 @@ pub(super) struct NodeStatus {
     /// Whether it has lost contact with that leader, or as the leader with a quorum.
     pub(super) is_leaderless: bool,
     pub(super) disk_id: NodeId,
+    /// Whether it was started to join as a voter.
+    pub(super) suffrage: Suffrage,
     /// Ids of the members, and the index of the log entry that set them.
     pub(super) members: Vec<u64>,
     pub(super) members_at: u64,
@@ -77,7 +79,7 @@ impl NodeStatus {
     }
 }
 
-/// What a node without a vote does next.
+/// What a node that has not joined yet does next.
 enum BootstrapStep {
     /// Try again later. The text says what is missing.
     Wait(String),
@@ -89,21 +91,21 @@ enum BootstrapStep {
 
 impl Group {
     /// Makes this node a member of a Raft group: joins an existing group, or founds one with the other initial members.
-    /// Retries with backoff, and logs what it waits for. Returns only when this node is a voter.
+    /// Retries with backoff, and logs what it waits for. Returns only when this node has joined.
     pub(super) async fn bootstrap_or_join(&self) {
         let mut pause = FIRST_PAUSE;
         let mut logged = String::new();
         loop {
             let running = self.running().ok();
             let member = running.as_ref().filter(|running| running.has_data());
-            if member.is_some_and(|running| running.is_voter()) {
+            if member.is_some_and(|running| running.has_joined()) {
                 return;
             }
             // The leader that added this node may have died before it made the node a voter. So ask the current leader
             // again.
             if let Some((_, leader)) = member.and_then(|running| running.leader()) {
                 sleep(LONGEST_PAUSE.mul_f64(self.jitter())).await;
-                if member.is_some_and(|running| !running.is_voter()) {
+                if member.is_some_and(|running| !running.has_joined()) {
                     self.ask_to_join(&leader.address).await;
                 }
                 continue;
@@ -163,6 +165,14 @@ impl Group {
             if own_group.is_some() && member.group() == own_group {
                 return BootstrapStep::Wait("this node was added to the group and waits for the leader".into());
             }
+            let needed = ClusterVersion::NON_VOTERS;
+            if self.bootstrap.suffrage.is_non_voter() && answers.iter().all(|other| other.version < needed) {
+                // The leader may run an older release, which would try to make this node a voter.
+                return BootstrapStep::Wait(format!(
+                    "non-voters need cluster version {needed}, which {} does not have yet; finish the upgrade of the cluster",
+                    member.address
+                ));
+            }
             // A single member may have stored an address that only its own machine reaches.
             let known =
                 if member.leader.is_empty() || member.members.len() == 1 { &*member.address } else { &*member.leader };
@@ -195,8 +205,8 @@ impl Group {
         if initial_members.first().is_some_and(|first| *first != own_address) {
             return BootstrapStep::Wait(format!("{} bootstraps the group", initial_members[0]));
         }
-        let this = RaftMember { address: own_address, node: self.disk_id };
-        let others = answers.into_iter().map(|other| RaftMember { address: other.address, node: other.disk_id });
+        let this = RaftMember::voter(own_address, self.disk_id);
+        let others = answers.into_iter().map(|other| RaftMember::voter(other.address, other.disk_id));
         let mut members: Vec<RaftMember> = others.chain([this]).collect();
         members.sort_by(|a, b| a.address.cmp(&b.address));
         BootstrapStep::Bootstrap((1..).zip(members).collect())
@@ -301,9 +311,15 @@ impl Group {
     }
 
     /// Stores the identity that a member of the group assigns to this new node. Returns the reason for refusing if
-    /// `disk_id` is not this node's, or if the node is starting, broken, removed, or has data as another member. An
-    /// error of the disk is only logged, because the sender repeats the request.
-    pub(super) async fn accept_identity(&self, disk_id: NodeId, identity: MemberIdentity) -> Result<(), String> {
+    /// `disk_id` is not this node's, or if the node is starting, broken, removed, or has data as another member. A
+    /// node that was started as a non-voter also refuses the `suffrage` of a voter, which older releases always assign.
+    /// An error of the disk is only logged, because the sender repeats the request.
+    pub(super) async fn accept_identity(
+        &self,
+        disk_id: NodeId,
+        identity: MemberIdentity,
+        suffrage: Suffrage,
+    ) -> Result<(), String> {
         if disk_id != self.disk_id {
             return Err("another node is at this address now".into());
         }
@@ -318,6 +334,9 @@ impl Group {
             Participation::Removed => {
                 return Err("this node was removed; it needs a new data directory to join again".into());
             }
+        }
+        if self.bootstrap.suffrage.is_non_voter() && suffrage.is_voter() {
+            return Err("this node was started as a non-voter, and does not join as a voter".into());
         }
         // The caller may give up while the disk works. Then the identity would be stored, and raft would never hear of
         // it.
@@ -357,6 +376,7 @@ fn decode_status(address: CompactString, answer: proto::StatusAnswer) -> Result<
         initial_members: answer.initial_members,
         leader: answer.leader,
         disk_id: answer.node.map(decode_node).ok_or("the answer lacks the id of the node")?,
+        suffrage: Suffrage::from_non_voter(answer.non_voter),
         members: answer.members,
         members_at: answer.members_at,
         addresses: answer.addresses,

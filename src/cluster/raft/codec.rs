@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use openraft::{EntryPayload, vote::RaftLeaderId};
+use roster_model::Suffrage;
 use roster_wire::{
     peer::{MessageError, decode_node, encode_node},
     proto::{raft as proto, raft::entry::Payload},
@@ -59,6 +60,7 @@ fn encode_membership(membership: &RaftMembership) -> proto::Membership {
         id: *id,
         address: member.address.as_str().into(),
         node: Some(encode_node(member.node)),
+        non_voter: member.suffrage.is_non_voter(),
     };
     proto::Membership {
         configs: membership.get_joint_config().iter().map(voters).collect(),
@@ -69,7 +71,8 @@ fn encode_membership(membership: &RaftMembership) -> proto::Membership {
 fn decode_membership(membership: proto::Membership) -> Result<RaftMembership, MessageError> {
     let member = |member: proto::Member| -> Result<(u64, RaftMember), MessageError> {
         let node = decode_node(member.node.ok_or(MessageError::Missing("a node"))?);
-        Ok((member.id, RaftMember { address: member.address.into(), node }))
+        let suffrage = Suffrage::from_non_voter(member.non_voter);
+        Ok((member.id, RaftMember { address: member.address.into(), node, suffrage }))
     };
     let members = membership.members.into_iter().map(member).collect::<Result<BTreeMap<_, _>, _>>()?;
     let configs = membership.configs.into_iter().map(|voters| voters.ids.into_iter().collect()).collect();

@@ -1,7 +1,7 @@
 //! The interface of the Raft group for all other modules.
 
 use roster_engine::{node::Reply, state_machine::State};
-use roster_model::Proposal;
+use roster_model::{Proposal, Suffrage};
 
 use crate::raft::{Backup, GroupError, Status};
 
@@ -12,7 +12,9 @@ pub enum MemberChange {
     Join(String),
     /// Removes a member. It may be dead.
     Remove(String),
-    /// Makes this member the leader. Without an address the most up-to-date follower is chosen.
+    /// Promotes a member to a voter, or demotes it to a non-voter.
+    SetSuffrage(String, Suffrage),
+    /// Makes this voter the leader. Without an address the most up-to-date follower is chosen.
     Transfer(Option<String>),
 }
 
@@ -55,7 +57,7 @@ pub trait Consensus: Send + Sync {
         Err(no_members())
     }
 
-    /// Changes the members. Returns the id of the member that was added, removed or made the leader.
+    /// Changes the members. Returns the id of the member that was added, removed, promoted, demoted or made the leader.
     async fn change_members(&self, _change: MemberChange) -> Result<u64, GroupError> {
         Err(no_members())
     }

@@ -14,7 +14,7 @@ use crate::raft::{
     checkpoint::exclude_each_other,
     group::{Group, RunningRaft},
     lifecycle::StopReason,
-    types::{LogId, RaftMembership, Vote},
+    types::{LogId, RaftMember, RaftMembership, Vote},
 };
 
 /// Pause between two checks.
@@ -61,11 +61,11 @@ impl Group {
         }
     }
 
-    /// Runs one [`Self::cross_check`] if the members of this node's group are at most half of the configured nodes.
-    /// Called before the node becomes ready, so that a stray group never serves its data.
+    /// Runs one [`Self::cross_check`] if the members of this node's group are at most half of the configured nodes,
+    /// without non-voters. Called before the node becomes ready, so that a stray group never serves its data.
     pub(super) async fn cross_check_if_minority(&self, running: &RunningRaft) {
         let members = running.members();
-        if self.other_seeds(&members).count() >= members.nodes().count() {
+        if self.other_seeds(&members).count() >= without_non_voters(&members).count() {
             self.cross_check(running).await;
         }
     }
@@ -112,7 +112,8 @@ impl Group {
     }
 
     /// Tracks which configured nodes belong to another Raft group, and returns a problem if any do. That problem takes
-    /// this node out of service unless its own group has most of the configured nodes.
+    /// this node out of service unless its own group has most of the configured nodes. Non-voters do not count:
+    /// they can neither keep a group working, nor stop one.
     fn find_separate_cluster(
         &self,
         running: &RunningRaft,
@@ -138,15 +139,20 @@ impl Group {
                 || members.nodes().any(|(_, member)| member.address == *address)
                 || answers.iter().any(|other| other.address == *address)
         });
-        let own = members.nodes().filter(|(_, member)| !foreign.contains(&member.address)).count();
+        let own = without_non_voters(members).filter(|member| !foreign.contains(&member.address)).count();
         // `peers` names all nodes of a cluster. `join` only names some that were members once, so these count only if
         // they object.
         let counts = |seed: &CompactString| self.bootstrap.is_initial_member || foreign.contains(seed);
-        let configured = members.nodes().count() + self.other_seeds(members).filter(counts).count();
+        let configured = without_non_voters(members).count() + self.other_seeds(members).filter(counts).count();
         self.peers.set_foreign(&foreign);
         let problem = if own * 2 <= configured { GroupProblem::SeparateCluster } else { GroupProblem::ForeignNodes };
         (!foreign.is_empty()).then(|| problem(foreign.iter().cloned().collect()))
     }
+}
+
+/// The members that vote, or will once they have caught up.
+fn without_non_voters(members: &RaftMembership) -> impl Iterator<Item = &RaftMember> {
+    members.nodes().map(|(_, member)| member).filter(|member| member.suffrage.is_voter())
 }
 
 /// Compares this node's state hash with those of the other voters in `answers`. Stops Raft here if a majority of the

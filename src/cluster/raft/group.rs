@@ -15,7 +15,7 @@ use std::{
 use compact_str::CompactString;
 use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
-use roster_model::{BinaryTooOld, ClusterVersion, NodeId};
+use roster_model::{BinaryTooOld, ClusterVersion, NodeId, Suffrage};
 use roster_runtime::{Runtime, random_bits};
 use tokio::{
     sync::{Notify, Semaphore, SetOnce, watch},
@@ -109,6 +109,8 @@ pub struct Bootstrap {
     pub seeds: Vec<CompactString>,
     /// Whether the seeds may found a new group.
     pub is_initial_member: bool,
+    /// Whether this node asks to join as a voter. Once it is a member, the group decides that.
+    pub suffrage: Suffrage,
 }
 
 pub(super) type Raft = openraft::Raft<TypeConfig, StateMachine>;
@@ -408,6 +410,12 @@ impl RunningRaft {
                 std::future::pending::<()>().await;
             }
         }
+    }
+
+    /// Whether this node has finished joining: it votes, or the group has committed that it is a non-voter.
+    pub(super) fn has_joined(&self) -> bool {
+        let committed = self.metrics().committed_membership_config;
+        self.is_voter() || committed.get_node(&self.identity.id).is_some_and(|member| member.suffrage.is_non_voter())
     }
 
     /// Whether this node votes, according to the newest membership that it knows.

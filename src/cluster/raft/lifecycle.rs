@@ -94,7 +94,7 @@ impl Group {
         DeterministicRng::<TokioRuntime>::scope(seed, run).await;
     }
 
-    /// Waits until the registry shows the stored state, or it is clear that there is none. Gives up with a warning
+    /// Waits until the node has its stored state and members, or it is clear that there are none. Gives up with a warning
     /// after a minute. A node that is the only voter also waits briefly until it has caught up.
     pub async fn loaded(&self) {
         let mut part = self.watch_participation();
@@ -262,6 +262,12 @@ impl Group {
             // Lead at once instead of waiting for the election timeout.
             raft.trigger().elect(false).await.map_err(|error| error.to_string())?;
         }
+        // Before the node counts as loaded: the settings do not name the members that have joined, such as non-voters.
+        let stored = raft.with_raft_state(|state| state.membership_state.effective().membership().clone()).await;
+        let stored = stored.map_err(|error| error.to_string())?;
+        if stored.nodes().next().is_some() {
+            self.set_cluster_members(&stored.nodes().map(|(id, member)| (*id, member.clone())).collect());
+        }
         let snapshots = store.snapshots();
         let log = store.log();
         let running = Arc::new(RunningRaft {
@@ -308,10 +314,10 @@ impl Group {
         tracing::info!(count = state.count(), "restored persistent instances, settings and configs");
     }
 
-    /// Runs the background tasks of a Raft member, such as becoming a voter, catching up, compacting the log and
+    /// Runs the background tasks of a Raft member, such as joining, catching up, compacting the log and
     /// cross-checking data. Ends them all when Raft has to stop, and returns the reason.
     async fn run_member(&self, running: &Arc<RunningRaft>, stop: &CancellationToken) -> StopReason {
-        let become_voter = async {
+        let join = async {
             self.bootstrap_or_join().await;
             if let Err(error) = quarantine::finish_rejoin(&self.bootstrap.dir) {
                 tracing::warn!(%error, "cannot store that this node is a member again");
@@ -330,7 +336,7 @@ impl Group {
             // These never return.
             () = self.raise_version(running) => StopReason::Stopped,
             () = self.cross_check_regularly(running) => StopReason::Stopped,
-            () = become_voter => StopReason::Stopped,
+            () = join => StopReason::Stopped,
             () = self.recover() => StopReason::Stopped,
             () = self.forget(running) => StopReason::Stopped,
             () = self.forget_ended(running) => StopReason::Stopped,
@@ -391,11 +397,12 @@ impl Group {
     pub(super) fn set_cluster_members(&self, members: &BTreeMap<u64, RaftMember>) {
         let address =
             |member: &RaftMember| if member.node == self.disk_id { self.address() } else { member.address.clone() };
-        let addresses: Vec<CompactString> = members.values().map(address).collect();
+        let members: BTreeMap<CompactString, _> =
+            members.values().map(|member| (address(member), member.suffrage)).collect();
         for pool in [&self.clients, &*self.control] {
-            pool.retain(|address| addresses.iter().any(|member| member == address));
+            pool.retain(|address| members.contains_key(address));
         }
-        if let Err(error) = self.peers.set_members(&addresses) {
+        if let Err(error) = self.peers.set_members(members) {
             tracing::error!(%error, "cannot connect to a member");
         }
     }

@@ -1,9 +1,16 @@
 //! Changes of the members. The leader makes them, one at a time.
 //!
+//! The membership stores which members are non-voters. A member that joins gets a vote only if it is not stored as one, so
+//! neither a restart nor another leader promotes a non-voter.
+//!
 //! A change has one deadline, which the leader is told. The node that asks waits a little longer than the leader works,
 //! so nobody is told that a change failed while it still goes on. If the outcome is not known, the caller is told so.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use compact_str::CompactString;
 use futures_util::{StreamExt, stream::FuturesUnordered};
@@ -11,7 +18,10 @@ use openraft::{
     ChangeMembers,
     errors::{ChangeMembershipError, ClientWriteError, ForwardToLeader, RaftError},
 };
-use roster_model::{BinaryTooOld, limits::OPERATION_TIMEOUT};
+use roster_model::{
+    BinaryTooOld, ClusterVersion, Suffrage,
+    limits::{CLUSTER_SIZE, OPERATION_TIMEOUT},
+};
 use roster_wire::{
     peer::MemberState,
     proto::{raft as proto, raft::change_request::Change},
@@ -22,7 +32,7 @@ use crate::raft::{
     GroupError,
     bootstrap::NodeStatus,
     group::{Group, RunningRaft},
-    types::{RaftMember, RaftMetrics, TypeConfig},
+    types::{RaftMember, RaftMembership, RaftMetrics, TypeConfig},
 };
 
 /// How much longer than the leader another node waits for the leader's answer.
@@ -45,7 +55,7 @@ const JOINT_PAUSE: Duration = Duration::from_secs(1);
 const FIRST_JOINED_ID: u64 = 1_000;
 
 impl Group {
-    /// Adds or removes a member, or transfers the leadership, through whichever node leads. Retries while there is no
+    /// Changes a member, or transfers the leadership, through whichever node leads. Retries while there is no
     /// leader or the leader changes, until the operation times out. Returns the id of the affected member. After
     /// `GroupError::Unknown` the change may still be made.
     pub(super) async fn change(&self, change: Change) -> Result<u64, GroupError> {
@@ -91,7 +101,7 @@ impl Group {
 
     /// As the leader: makes a change of the members, one at a time, and returns the id of the affected member. Other
     /// nodes fail with `NotLeader`. Once begun, the change goes on even if the caller stops waiting. `deadline` only
-    /// limits how long a joining node may catch up, so the call may end later.
+    /// limits how long a new voter may catch up, so the call may end later.
     pub(super) async fn change_here(&self, change: Change, deadline: Instant) -> Result<u64, MemberChangeError> {
         let running = self.running()?;
         if running.leader().is_none_or(|(id, _)| id != running.identity.id) {
@@ -107,6 +117,8 @@ impl Group {
             match change {
                 Change::Join(join) => group.join(&running, &join.address, deadline).await,
                 Change::Leave(leave) => group.leave(&running, &leave.address).await,
+                Change::SetSuffrage(set) if set.non_voter => group.demote(&running, &set.address).await,
+                Change::SetSuffrage(set) => group.promote(&running, &set.address, deadline).await,
                 Change::Transfer(to) => group.transfer(&running, &to.address).await,
             }
         });
@@ -128,7 +140,7 @@ impl Group {
             if is_due(&running.metrics())
                 && let Ok(_lock) = self.changing_members.try_lock()
             {
-                match running.commit_members(ChangeMembers::AddVoterIds(BTreeSet::new())).await {
+                match running.commit_members(end_of_joint(&running.members())).await {
                     Ok(()) => tracing::info!("finished a change of the members that was interrupted"),
                     Err(error) => tracing::debug!(%error, "an interrupted change of the members is not finished yet"),
                 }
@@ -144,8 +156,9 @@ impl Group {
         up.map(|peer| peer.listed_address.clone()).collect()
     }
 
-    /// As the leader: adds the node at `address` as a learner, waits until it has the log, and makes it a voter. A
-    /// former member at that address is removed first. Returns the id of the new member.
+    /// As the leader: adds the node at `address` as a learner, in place of any former member at that address. It stays a
+    /// non-voter if it asks for that, or if the former member was one. Otherwise it becomes a voter when it has the log.
+    /// Returns the id of the new member.
     async fn join(
         &self,
         running: &Arc<RunningRaft>,
@@ -158,73 +171,104 @@ impl Group {
             // With a second member, the stored address could not be corrected without a loss.
             return Err(MemberChangeError::refused(problem));
         }
-        let NodeStatus { disk_id, has_data, newest_version, .. } = self.node_at(address).await?;
+        let NodeStatus { disk_id, has_data, newest_version, suffrage, .. } = self.node_at(address).await?;
         BinaryTooOld::check(running.shared.version(), newest_version)
             .map_err(|error| format!("{address} cannot join: {error}"))?;
-        let known = running.member_at(address);
-        let id = match known {
-            // An earlier attempt added it, but did not make it a voter.
-            Some((id, member)) if member.node == disk_id => id,
+        let member = RaftMember { address: address.into(), node: disk_id, suffrage };
+        let (id, suffrage) = match running.member_at(address) {
+            // An earlier attempt added it, but may not have made it a voter.
+            Some((id, known)) if known.node == disk_id => (id, known.suffrage),
             _ if has_data => {
                 let why = format!("{address} has data of a group; start it with a new data directory");
                 return Err(MemberChangeError::Refused(why));
             }
+            Some((old, known)) if known.suffrage.is_non_voter() => {
+                tracing::info!(address, old, "replacing the non-voter at this address: its directory was emptied");
+                (running.replace_non_voter(old, member).await?, Suffrage::NonVoter)
+            }
             other => {
+                if suffrage.is_non_voter() {
+                    running.check_version_for_non_voters()?;
+                }
                 if let Some((old, _)) = other {
                     self.check_quorum_without(running, old).await?;
                     tracing::info!(address, old, "removing the old member at this address: its directory was emptied");
                     running.remove(old).await?;
+                } else if running.members().nodes().count() >= CLUSTER_SIZE {
+                    return Err(format!("a cluster has at most {CLUSTER_SIZE} members; remove one first").into());
                 }
-                self.add(running, RaftMember { address: address.into(), node: disk_id }).await?
+                (running.add(member).await?, suffrage)
             }
         };
-        self.wait_until_up_to_date(running, id, address, deadline).await?;
-        let voters = ChangeMembers::AddVoterIds(BTreeSet::from([id]));
-        running.commit_members(voters).await?;
-        tracing::info!(address, id, "a member joined");
-        Ok(id)
-    }
-
-    /// As the leader: adds a learner, without waiting for it to catch up, and returns its new member id. First commits
-    /// a blank entry, whose index makes the id unique.
-    async fn add(&self, running: &Arc<RunningRaft>, member: RaftMember) -> Result<u64, MemberChangeError> {
-        let blank = timeout(COMMIT_TIMEOUT, running.raft.write_blank()).await;
-        let blank = blank.map_err(|_| MemberChangeError::no_quorum())?.map_err(MemberChangeError::of_write)?;
-        let id = FIRST_JOINED_ID + blank.log_id.index;
-        let added = timeout(COMMIT_TIMEOUT, running.raft.add_learner(id, member, false)).await;
-        added.map_err(|_| MemberChangeError::no_quorum())?.map_err(MemberChangeError::of_write)?;
-        Ok(id)
-    }
-
-    /// Waits until the learner `id` has all entries that are in the log now, because a dead or empty voter could cost
-    /// the group its quorum. Gives up shortly before `deadline`. Then a learner that still answers stays (`Unknown`),
-    /// and any other is removed (`Refused`). Also returns `Ok` if this node no longer leads.
-    async fn wait_until_up_to_date(
-        &self,
-        running: &RunningRaft,
-        id: u64,
-        address: &str,
-        deadline: Instant,
-    ) -> Result<(), MemberChangeError> {
-        let last = running.metrics().last_log_index;
-        let has_all = |metrics: &RaftMetrics| {
-            let matched = metrics.replication.as_ref().and_then(|all| all.get(&id)?.as_ref().map(|at| at.index));
-            // Without this entry, this node does not lead any more, and the next change fails.
-            metrics.replication.is_none() || matched >= last
-        };
-        let time_limit = (deadline - COMMIT_TIMEOUT).saturating_duration_since(Instant::now());
-        if running.raft.wait(Some(time_limit)).metrics(has_all, "the new member has the whole log").await.is_ok() {
-            return Ok(());
+        if suffrage.is_voter() {
+            if !running.has_caught_up(id, deadline).await {
+                return Err(self.give_up_joining(running, id, address).await);
+            }
+            running.commit_members(ChangeMembers::AddVoterIds(BTreeSet::from([id]))).await?;
         }
-        if self.node_at(address).await.is_ok_and(|node| node.is_member(running.identity.group, id)) {
+        tracing::info!(address, id, ?suffrage, "a member joined");
+        Ok(id)
+    }
+
+    /// Handles a new voter that has not caught up in time. A learner that still answers stays (`Unknown`), and any other
+    /// is removed (`Refused`).
+    async fn give_up_joining(&self, running: &RunningRaft, id: u64, address: &str) -> MemberChangeError {
+        if self.takes_part(running, id, address).await {
             // Its link is slow. Removing it would discard all that it has received. It asks again by itself.
-            return Err(MemberChangeError::Unknown(format!(
+            return MemberChangeError::Unknown(format!(
                 "{address} is still receiving the data, and gets its vote when it has all"
-            )));
+            ));
         }
-        running.remove(id).await?;
         let why = "the new node did not receive the whole log in time; it is not a member";
-        Err(MemberChangeError::Refused(why.into()))
+        running.remove(id).await.err().unwrap_or_else(|| MemberChangeError::refused(why))
+    }
+
+    /// Whether the node at `address` answers as the member `id`.
+    async fn takes_part(&self, running: &RunningRaft, id: u64, address: &str) -> bool {
+        self.node_at(address).await.is_ok_and(|node| node.is_member(running.identity.group, id))
+    }
+
+    /// As the leader: makes the member at `address` a voter, if it answers and has the log.
+    async fn promote(&self, running: &RunningRaft, address: &str, deadline: Instant) -> Result<u64, MemberChangeError> {
+        let (id, member) = running.member_at(address).ok_or_else(|| MemberChangeError::no_member(address))?;
+        if running.members().voter_ids().any(|voter| voter == id) {
+            return Ok(id);
+        }
+        // A dead member has the whole log too, if nothing was written since.
+        if !self.takes_part(running, id, address).await {
+            return Err(format!("{address} does not take part in the group; start it before you promote it").into());
+        }
+        if !running.has_caught_up(id, deadline).await {
+            return Err(format!("{address} is still receiving the data; promote it when it has all").into());
+        }
+        running.set_suffrage(id, RaftMember { suffrage: Suffrage::Voter, ..member }).await?;
+        tracing::info!(address, id, "a member was promoted to a voter");
+        Ok(id)
+    }
+
+    /// As the leader: makes the member at `address` a non-voter, unless that would leave no live quorum. To demote
+    /// itself, the leader hands over and returns `NotLeader`, so that the caller asks its successor.
+    async fn demote(&self, running: &Arc<RunningRaft>, address: &str) -> Result<u64, MemberChangeError> {
+        let (id, member) = running.member_at(address).ok_or_else(|| MemberChangeError::no_member(address))?;
+        if member.suffrage.is_non_voter() {
+            return Ok(id);
+        }
+        running.check_version_for_non_voters()?;
+        self.prepare_to_end_vote(running, id).await?;
+        running.set_suffrage(id, RaftMember { suffrage: Suffrage::NonVoter, ..member }).await?;
+        tracing::info!(address, id, "a member was demoted to a non-voter");
+        Ok(id)
+    }
+
+    /// Checks that the group works without the vote of the member `id`. If that is this leader, hands over and returns
+    /// `NotLeader`, so that the next leader makes the change.
+    async fn prepare_to_end_vote(&self, running: &Arc<RunningRaft>, id: u64) -> Result<(), MemberChangeError> {
+        self.check_quorum_without(running, id).await?;
+        if id == running.identity.id {
+            self.transfer(running, "").await?;
+            return Err(MemberChangeError::NotLeader);
+        }
+        Ok(())
     }
 
     /// Refuses to remove a voter unless a quorum is alive both with it and without it. Such a change could never be
@@ -235,7 +279,7 @@ impl Group {
         let voters: BTreeSet<u64> = members.voter_ids().collect();
         let remaining = &voters - &BTreeSet::from([removed]);
         if remaining.is_empty() {
-            return Err(MemberChangeError::refused("the last member cannot be removed"));
+            return Err(MemberChangeError::refused("the last voter cannot be removed or demoted"));
         }
         let is_enough = |alive: &BTreeSet<u64>| {
             [&voters, &remaining].iter().all(|set| set.intersection(alive).count() * 2 > set.len())
@@ -266,12 +310,7 @@ impl Group {
     /// leader hands over and returns `NotLeader`, so that the caller asks its successor.
     async fn leave(&self, running: &Arc<RunningRaft>, address: &str) -> Result<u64, MemberChangeError> {
         let (id, _) = running.member_at(address).ok_or_else(|| MemberChangeError::no_member(address))?;
-        self.check_quorum_without(running, id).await?;
-        if id == running.identity.id {
-            // The next leader removes this one.
-            self.transfer(running, "").await?;
-            return Err(MemberChangeError::NotLeader);
-        }
+        self.prepare_to_end_vote(running, id).await?;
         running.remove(id).await?;
         tracing::info!(address, id, "a member left");
         Ok(id)
@@ -285,7 +324,11 @@ impl Group {
                 .most_up_to_date(&self.members_up())
                 .ok_or_else(|| MemberChangeError::Refused("there is no other member that could lead".into()))?
         } else {
-            running.member_at(address).ok_or_else(|| MemberChangeError::no_member(address))?.0
+            let (id, member) = running.member_at(address).ok_or_else(|| MemberChangeError::no_member(address))?;
+            if member.suffrage.is_non_voter() {
+                return Err(format!("{address} is a non-voter and cannot lead; promote it first").into());
+            }
+            id
         };
         let own = running.identity.id;
         if to == own {
@@ -345,21 +388,82 @@ impl RunningRaft {
         best.map(|(id, _)| id)
     }
 
+    /// Refuses a non-voter while a member may run a release that would give it a vote.
+    fn check_version_for_non_voters(&self) -> Result<(), MemberChangeError> {
+        let (version, needed) = (self.shared.version(), ClusterVersion::NON_VOTERS);
+        if version < needed {
+            return Err(MemberChangeError::Refused(format!(
+                "non-voters need cluster version {needed}, and the cluster has {version}. Upgrade all nodes, and remove max_cluster_version"
+            )));
+        }
+        Ok(())
+    }
+
+    /// As the leader: commits a blank entry, whose index makes the id of a new member unique. Returns that id.
+    async fn new_member_id(&self) -> Result<u64, MemberChangeError> {
+        let blank = timeout(COMMIT_TIMEOUT, self.raft.write_blank()).await;
+        let blank = blank.map_err(|_| MemberChangeError::no_quorum())?.map_err(MemberChangeError::of_write)?;
+        Ok(FIRST_JOINED_ID + blank.log_id.index)
+    }
+
+    /// As the leader: adds a learner, without waiting for it to catch up, and returns its new member id.
+    async fn add(&self, member: RaftMember) -> Result<u64, MemberChangeError> {
+        let id = self.new_member_id().await?;
+        let added = timeout(COMMIT_TIMEOUT, self.raft.add_learner(id, member, false)).await;
+        added.map_err(|_| MemberChangeError::no_quorum())?.map_err(MemberChangeError::of_write)?;
+        Ok(id)
+    }
+
+    /// As the leader: replaces the non-voter `old` with a new non-voter, and returns its member id. It takes one log entry.
+    /// If the leader died between two, the next one would not know that the address was that of a non-voter.
+    async fn replace_non_voter(&self, old: u64, member: RaftMember) -> Result<u64, MemberChangeError> {
+        let id = self.new_member_id().await?;
+        let remove = ChangeMembers::RemoveNodes(BTreeSet::from([old]));
+        let add =
+            ChangeMembers::AddNodes(BTreeMap::from([(id, RaftMember { suffrage: Suffrage::NonVoter, ..member })]));
+        self.commit_members(ChangeMembers::Batch(vec![remove, add])).await?;
+        Ok(id)
+    }
+
+    /// As the leader: stores the new suffrage of the member `id`, and gives or takes its vote in the same change.
+    async fn set_suffrage(&self, id: u64, member: RaftMember) -> Result<(), MemberChangeError> {
+        let vote = match member.suffrage {
+            Suffrage::Voter => ChangeMembers::AddVoterIds(BTreeSet::from([id])),
+            Suffrage::NonVoter => ChangeMembers::RemoveVoters(BTreeSet::from([id])),
+        };
+        let store = ChangeMembers::SetNodes(BTreeMap::from([(id, member)]));
+        self.commit_members(ChangeMembers::Batch(vec![store, vote])).await
+    }
+
+    /// Waits until the learner `id` has all entries that are in the log now, because a dead or empty voter could cost
+    /// the group its quorum. Gives up shortly before `deadline`. Also true if this node no longer leads.
+    async fn has_caught_up(&self, id: u64, deadline: Instant) -> bool {
+        let last = self.metrics().last_log_index;
+        let has_all = |metrics: &RaftMetrics| {
+            let matched = metrics.replication.as_ref().and_then(|all| all.get(&id)?.as_ref().map(|at| at.index));
+            // Without this entry, this node does not lead any more, and the next change fails.
+            metrics.replication.is_none() || matched >= last
+        };
+        let time_limit = (deadline - COMMIT_TIMEOUT).saturating_duration_since(Instant::now());
+        self.raft.wait(Some(time_limit)).metrics(has_all, "the new voter has the whole log").await.is_ok()
+    }
+
     /// Removes a voter or a learner from the group, and waits until that is committed.
     async fn remove(&self, id: u64) -> Result<(), MemberChangeError> {
+        let node = ChangeMembers::RemoveNodes(BTreeSet::from([id]));
         self.commit_members(if self.metrics().membership_config.voter_ids().any(|voter| voter == id) {
-            ChangeMembers::RemoveVoters(BTreeSet::from([id]))
+            ChangeMembers::Batch(vec![ChangeMembers::RemoveVoters(BTreeSet::from([id])), node])
         } else {
-            ChangeMembers::RemoveNodes(BTreeSet::from([id]))
+            node
         })
         .await
     }
 
-    /// Proposes a change of the members and waits until it is committed. The error is `Unknown` if the change may still
-    /// take effect.
+    /// Proposes a change of the members and waits until it is committed. A member that only loses its vote stays as a
+    /// learner. The error is `Unknown` if the change may still take effect.
     async fn commit_members(&self, change: ChangeMembers<u64, RaftMember>) -> Result<(), MemberChangeError> {
         let before = *self.metrics().membership_config.log_id();
-        let committed = timeout(COMMIT_TIMEOUT, self.raft.change_membership(change, false)).await;
+        let committed = timeout(COMMIT_TIMEOUT, self.raft.change_membership(change, true)).await;
         let error = match committed.map_err(|_| MemberChangeError::no_quorum())? {
             Ok(_) => return Ok(()),
             Err(error) => MemberChangeError::of_write(error),
@@ -368,6 +472,15 @@ impl RunningRaft {
         let has_begun = *self.metrics().membership_config.log_id() != before;
         Err(if has_begun { MemberChangeError::Unknown(error.to_string()) } else { error })
     }
+}
+
+/// The change that ends a joint configuration. Of the voters that are only in its former half, those that were demoted
+/// stay, and the others are removed.
+fn end_of_joint(members: &RaftMembership) -> ChangeMembers<u64, RaftMember> {
+    let voters = members.get_joint_config().last().cloned().unwrap_or_default();
+    let is_removed = |id: &u64| !voters.contains(id) && members.get_node(id).is_some_and(|one| one.suffrage.is_voter());
+    let removed = ChangeMembers::RemoveNodes(members.voter_ids().filter(is_removed).collect());
+    ChangeMembers::Batch(vec![ChangeMembers::ReplaceAllVoters(voters), removed])
 }
 
 /// Why the members were not changed.
@@ -411,7 +524,7 @@ impl MemberChangeError {
     /// The error for a change that no quorum confirmed in time. It is `Unknown`, because the change may still be
     /// committed.
     fn no_quorum() -> Self {
-        Self::Unknown("no majority of the members confirmed the change in time".into())
+        Self::Unknown("no majority of the voters confirmed the change in time".into())
     }
 
     fn no_member(address: &str) -> Self {

@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use metrics::{counter, gauge, histogram};
 use roster_engine::node::Reply;
+use roster_model::Suffrage;
 use roster_runtime::metrics::names;
 
-use crate::raft::{GroupError, GroupProblem, Status};
+use crate::raft::{GroupError, GroupProblem, KnownMember, Status};
 
 /// Sets the gauges that describe the state of the group.
 pub fn publish_metrics(status: &Status) {
@@ -33,8 +34,13 @@ pub fn publish_metrics(status: &Status) {
     for (up_to, index) in indexes {
         gauge!(names::RAFT_INDEX, "up_to" => up_to).set(index.unwrap_or_default() as f64);
     }
-    for (votes, wanted) in [("yes", true), ("no", false)] {
-        let count = member.members.iter().filter(|one| one.votes == wanted).count();
+    let label = |one: &KnownMember| match one.suffrage {
+        Suffrage::NonVoter => "non-voter",
+        Suffrage::Voter if one.votes => "yes",
+        Suffrage::Voter => "no",
+    };
+    for votes in ["yes", "no", "non-voter"] {
+        let count = member.members.iter().filter(|one| label(one) == votes).count();
         gauge!(names::RAFT_MEMBERS, "votes" => votes).set(count as f64);
     }
     gauge!(names::RAFT_PAIRS).set(member.pairs as f64);

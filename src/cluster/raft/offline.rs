@@ -246,7 +246,7 @@ async fn recover_damaged(dir: &Path, address: &str, dry_run: bool) -> Result<Str
 
 /// A membership whose only member, and only voter, is this node.
 fn alone(id: u64, address: &str, node: NodeId) -> Result<Membership<u64, RaftMember>, OfflineError> {
-    let member = RaftMember { address: CompactString::from(address), node };
+    let member = RaftMember::voter(CompactString::from(address), node);
     Membership::new(vec![[id].into()], std::collections::BTreeMap::from([(id, member)]))
         .map_err(|error| OfflineError::Membership(error.to_string()))
 }

@@ -126,6 +126,9 @@ impl Consensus for Group {
         self.change(match change {
             MemberChange::Join(address) => Change::Join(proto::Join { address }),
             MemberChange::Remove(address) => Change::Leave(proto::Leave { address }),
+            MemberChange::SetSuffrage(address, suffrage) => {
+                Change::SetSuffrage(proto::SetSuffrage { address, non_voter: suffrage.is_non_voter() })
+            }
             MemberChange::Transfer(address) => {
                 Change::Transfer(proto::TransferTo { address: address.unwrap_or_default() })
             }

@@ -67,12 +67,12 @@ pub fn prepare_rejoin(data: &DataDir) -> io::Result<Option<Vec<CompactString>>> 
     Ok(members.map(|members| String::from_utf8_lossy(&members).lines().map(Into::into).collect()))
 }
 
-/// Whether the node was rolled back, and is not a voter again yet.
+/// Whether the node was rolled back, and has not joined again yet.
 pub(super) fn is_rejoining(dir: &Path) -> bool {
     rejoin_file(dir).exists()
 }
 
-/// Removes the file `raft.rejoin`, if there is one, to record that a node which was rolled back is a voter again.
+/// Removes the file `raft.rejoin`, if there is one, to record that a node which was rolled back has joined again.
 pub(super) fn finish_rejoin(dir: &Path) -> io::Result<()> {
     durable::remove(&rejoin_file(dir))
 }

@@ -57,13 +57,14 @@ impl Group {
         }
     }
 
-    /// Asks members and seeds for the leader of the Raft group with the id `group`. If that id is lost, trusts any node
+    /// Asks voters and seeds for the leader of the Raft group with the id `group`. If that id is lost, trusts any node
     /// that accepts this one as a member. None if no leader is found, or its cluster version is too new. Without a
     /// leader, records a problem if at least half of the nodes belong to another group.
     async fn find_source(&self, group: Option<u128>) -> Option<ReplicaSource> {
         let members = self.runtime.members();
+        let voters = members.iter().filter(|member| member.peer.suffrage.is_voter());
         let mut addresses: BTreeSet<_> =
-            members.iter().map(|member| &member.peer.listed_address).chain(&self.bootstrap.seeds).collect();
+            voters.map(|member| &member.peer.listed_address).chain(&self.bootstrap.seeds).collect();
         addresses.remove(&self.address());
         let configured = addresses.len() + 1;
         let mut foreign = BTreeSet::new();

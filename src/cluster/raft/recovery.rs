@@ -76,7 +76,7 @@ impl Recovery {
         let _ = self.availability.subscribe().wait_for(condition).await;
     }
 
-    /// Records that another node has data of a Raft group. From then on, as long as this node is no voter, it keeps
+    /// Records that another node has data of a Raft group. From then on, until this node has joined, it keeps
     /// waiting for a leader instead of serving its own data.
     pub(super) fn found_group(&self) {
         self.group_found.store(true, Relaxed);
@@ -192,11 +192,11 @@ impl Group {
         }
     }
 
-    /// Whether a group exists in which this node has no vote yet. With or without a leader, it must not answer for that
+    /// Whether a group exists that this node has not joined yet. With or without a leader, it must not answer for that
     /// group.
     fn is_joining(&self) -> bool {
         let has_group = self.recovery.group_found.load(Relaxed) || quarantine::is_rejoining(&self.bootstrap.dir);
-        has_group && !self.running().is_ok_and(|running| running.is_voter())
+        has_group && !self.running().is_ok_and(|running| running.has_joined())
     }
 
     /// Whether a leader sends log entries or a snapshot to this node, which does not know the members yet.

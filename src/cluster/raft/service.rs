@@ -7,7 +7,7 @@ use std::{sync::Arc, time::Duration};
 
 use futures_util::{TryStreamExt, stream::BoxStream};
 use openraft::raft::{AppendEntriesRequest, AppendError, TransferLeaderError, TransferLeaderRequest, VoteRequest};
-use roster_model::{NodeId, limits::OPERATION_TIMEOUT};
+use roster_model::{NodeId, Suffrage, limits::OPERATION_TIMEOUT};
 use roster_net::grpc::raft_server::{Raft, RaftServer};
 use roster_wire::{
     peer::{MessageError, decode_node, encode_node},
@@ -80,6 +80,7 @@ impl Raft for RaftService {
             node: Some(encode_node(group.disk_id)),
             newest_version: group.settings.newest_version.0,
             allowed_version: group.settings.allowed_version().0,
+            non_voter: group.bootstrap.suffrage.is_non_voter(),
             ..proto::StatusAnswer::default()
         };
         match group.participation() {
@@ -113,7 +114,8 @@ impl Raft for RaftService {
         let request = request.into_inner();
         let identity = MemberIdentity::decode(request.identity).map_err(invalid_message)?;
         let node: NodeId = decode_node(request.node.ok_or(MessageError::Missing("a node")).map_err(invalid_message)?);
-        let refused = self.0.accept_identity(node, identity).await.err().unwrap_or_default();
+        let suffrage = Suffrage::from_non_voter(request.non_voter);
+        let refused = self.0.accept_identity(node, identity, suffrage).await.err().unwrap_or_default();
         Ok(Response::new(proto::AssignAnswer { refused }))
     }
 
@@ -267,7 +269,7 @@ impl Raft for RaftService {
         Ok(Response::new(Box::pin(pieces.map_err(internal))))
     }
 
-    /// As the leader: adds or removes a member, or transfers the leadership, at the request of another node.
+    /// As the leader: changes a member, or transfers the leadership, at the request of another node.
     async fn change(&self, request: Request<proto::ChangeRequest>) -> Result<Response<proto::ChangeAnswer>, Status> {
         use proto::change_answer::Result as Answer;
         let proto::ChangeRequest { change, timeout } = request.into_inner();

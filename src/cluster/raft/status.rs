@@ -2,7 +2,7 @@
 
 use openraft::{Instant, ServerState};
 use openraft_rt::WatchReceiver;
-use roster_model::{ClusterVersion, Millis, NodeId};
+use roster_model::{ClusterVersion, Millis, NodeId, Suffrage};
 
 use crate::raft::{
     GroupProblem,
@@ -31,7 +31,7 @@ pub struct MemberStatus {
     pub group: u128,
     /// Id of this member.
     pub id: u64,
-    /// `leader`, `follower`, `candidate` or `learner`.
+    /// `leader`, `follower`, `candidate`, `non-voter`, or `learner` while this node joins.
     pub role: &'static str,
     /// The newest term that this node knows.
     pub term: u64,
@@ -74,6 +74,8 @@ pub struct KnownMember {
     pub node: NodeId,
     /// Whether it votes, and no change that adds or removes it is half done.
     pub votes: bool,
+    /// Whether it is meant to vote. A new voter does not vote until it has caught up.
+    pub suffrage: Suffrage,
     /// Only on the leader: index of the last log entry that this member has.
     pub matched: Option<u64>,
 }
@@ -176,8 +178,10 @@ impl RunningRaft {
             address: member.address.to_string(),
             node: member.node,
             votes: metrics.membership_config.get_joint_config().iter().all(|voters| voters.contains(id)),
+            suffrage: member.suffrage,
             matched: matched(id),
         });
+        let own = metrics.membership_config.get_node(&self.identity.id);
         MemberStatus {
             group: self.identity.group,
             id: self.identity.id,
@@ -185,6 +189,7 @@ impl RunningRaft {
                 ServerState::Leader => "leader",
                 ServerState::Follower => "follower",
                 ServerState::Candidate => "candidate",
+                ServerState::Learner if own.is_some_and(|own| own.suffrage.is_non_voter()) => "non-voter",
                 ServerState::Learner => "learner",
                 ServerState::Shutdown => "stopped",
             },
@@ -219,7 +224,14 @@ mod tests {
 
     #[test]
     fn a_dead_leader_does_not_count() {
-        let other = |id| KnownMember { id, address: "n:8848".into(), node: NodeId(1), votes: true, matched: None };
+        let other = |id| KnownMember {
+            id,
+            address: "n:8848".into(),
+            node: NodeId(1),
+            votes: true,
+            suffrage: Suffrage::Voter,
+            matched: None,
+        };
         let follower = MemberStatus {
             role: "follower",
             leader: Some("n:8848".into()),

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use compact_str::CompactString;
 use openraft_rt::deterministic_rng::DeterministicRng;
 use openraft_rt_tokio::TokioRuntime;
-use roster_model::{NodeId, Outcome};
+use roster_model::{NodeId, Outcome, Suffrage};
 
 openraft::declare_raft_types!(
     /// The async runtime draws random numbers from a seed, so that the simulation can repeat a run. All tasks of raft
@@ -23,18 +23,27 @@ openraft::declare_raft_types!(
 #[derive(Clone, PartialEq, Eq)]
 pub struct RaftCommand(pub Bytes);
 
-/// A member of the group. Members that do not vote yet are included.
+/// A member of the group. Non-voters, and members that do not vote yet, are learners in openraft.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RaftMember {
     /// Its main address.
     pub address: CompactString,
     /// Id of its data directory. A node whose directory was emptied gets another one, and is another member.
     pub node: NodeId,
+    /// Whether it is meant to vote. This tells a non-voter from a learner that waits for its vote.
+    pub suffrage: Suffrage,
+}
+
+impl RaftMember {
+    /// A member that is meant to vote.
+    pub(super) fn voter(address: CompactString, node: NodeId) -> Self {
+        Self { address, node, suffrage: Suffrage::Voter }
+    }
 }
 
 impl Default for RaftMember {
     fn default() -> Self {
-        Self { address: CompactString::default(), node: NodeId(0) }
+        Self::voter(CompactString::default(), NodeId(0))
     }
 }
 

@@ -343,6 +343,10 @@ operations! {
     JoinCluster "joinCluster" Admin, Audited ListNodeAddresses;
     /// Removes a node from the cluster.
     RemoveNode "removeNode" Admin, Audited ListNodeAddresses;
+    /// Makes a non-voter a voter.
+    PromoteNode "promoteNode" Admin, Audited;
+    /// Makes a voter a non-voter.
+    DemoteNode "demoteNode" Admin, Audited;
     /// Makes another node the leader.
     TransferLeadership "transferLeadership" Admin, Audited;
     /// Writes a snapshot.

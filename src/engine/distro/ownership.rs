@@ -286,14 +286,22 @@ impl Distro {
     }
 
     /// Forgets a batch of expired tombstones. A tombstone that a member may still lack is kept.
+    ///
+    /// For a member that is long gone, that holds only for HTTP clients. The member may have owned those, and would bring
+    /// them back after a pause. Of a gRPC client it has only a replica, which anti-entropy removes.
     fn forget_expired(&mut self, now: Tick, members: &mut Members) {
-        if !members.is_fully_connected() {
+        if !members.is_fully_connected(now) {
             self.last_disruption = now;
         }
         for _ in 0..limits::EXPIRED_PER_POLL {
             let due = self.next_tombstone_expiry().filter(|due| *due <= now);
             let Some((number, tombstone)) = due.and_then(|_| self.tombstones.pop_due(Tick(u64::MAX))) else { break };
-            if members.all.iter().any(|member| member.progress.may_lack(number)) {
+            let is_http = self.records.get(number).id.client.is_address();
+            if members
+                .all
+                .iter()
+                .any(|member| member.progress.may_lack(number) && (is_http || !member.is_long_gone(now)))
+            {
                 self.tombstones.add(number, tombstone, now + limits::TOMBSTONE_MILLIS);
             } else {
                 self.forget(number, members);

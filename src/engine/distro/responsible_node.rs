@@ -26,7 +26,7 @@ pub(crate) fn weight(client: &ClientId, node: NodeId) -> u64 {
 mod tests {
     use std::collections::BTreeMap;
 
-    use roster_model::Incarnation;
+    use roster_model::{Incarnation, Suffrage};
     use roster_wire::peer::{MemberState, Phase};
 
     use super::*;
@@ -96,7 +96,13 @@ mod tests {
             ..Peer::unheard(compact_str::format_compact!("n{index}:1"))
         };
         let peers = peers.into_iter().enumerate().map(peer).collect();
-        Cluster { this: Incarnation { node: NodeId(NODES[0]), since: 1 }, address: "own:1".into(), phase: own, peers }
+        Cluster {
+            this: Incarnation { node: NodeId(NODES[0]), since: 1 },
+            address: "own:1".into(),
+            phase: own,
+            suffrage: Suffrage::Voter,
+            peers,
+        }
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! The cluster as readers see it, without the node's lock.
 
 use compact_str::CompactString;
-use roster_model::{Address, ClientId, Incarnation, NodeId};
+use roster_model::{Address, ClientId, Incarnation, NodeId, Suffrage};
 use roster_wire::peer::{MemberState, Phase};
 
 use crate::distro::responsible_node::{responsible, weight};
@@ -15,6 +15,8 @@ pub struct Cluster {
     pub address: CompactString,
     /// Whether this node loads, serves or leaves.
     pub phase: Phase,
+    /// Whether this node counts towards majorities.
+    pub suffrage: Suffrage,
     /// The other members, in the order in which this node learned of them.
     pub peers: Vec<Peer>,
 }
@@ -32,6 +34,8 @@ pub struct Peer {
     pub state: MemberState,
     /// Whether it loads, serves or leaves.
     pub phase: Phase,
+    /// Whether it counts towards majorities.
+    pub suffrage: Suffrage,
     /// Whether its clock differs much from the clock of this node.
     pub skewed: bool,
 }
@@ -92,6 +96,12 @@ impl Cluster {
         self.peers.iter().zip(&before.peers).any(|(now, before)| is_up(now) && !is_up(before))
     }
 
+    /// Whether a majority of the voters is up, as this node sees them. At most one side of a partition is.
+    pub fn reaches_majority(&self) -> bool {
+        let others = self.peers.iter().map(|peer| (peer.suffrage, peer.state == MemberState::Up));
+        is_majority(others.chain([(self.suffrage, true)]))
+    }
+
     /// The other member with this id. `None` for this node's own id, or an unknown one.
     pub fn peer(&self, id: NodeId) -> Option<&Peer> {
         self.peers.iter().find(|peer| peer.id() == Some(id))
@@ -108,4 +118,10 @@ impl Cluster {
         let peer = self.peer(responsible)?;
         (peer.state == MemberState::Up).then_some(responsible)
     }
+}
+
+/// Whether more than half of the voters agree. `members` has the suffrage of each member, and whether it agrees.
+pub(super) fn is_majority(members: impl Iterator<Item = (Suffrage, bool)> + Clone) -> bool {
+    let voters = members.filter(|(suffrage, _)| suffrage.is_voter());
+    2 * voters.clone().filter(|(_, agrees)| *agrees).count() > voters.count()
 }

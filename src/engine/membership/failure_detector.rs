@@ -1,14 +1,17 @@
 //! The failure detector: heartbeats between nodes decide whether a member is up, suspect or down.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use compact_str::CompactString;
-use roster_model::{HybridTime, Incarnation, Millis, NodeId, Now, SteadyClock, Tick, limits};
+use roster_model::{HybridTime, Incarnation, Millis, NodeId, Now, SteadyClock, Suffrage, Tick, limits};
 use roster_wire::peer::{Heartbeat, MemberGossip, MemberState, Message, Phase};
 
 use crate::{
     distro::progress::{Progress, RecordNo, StreamState},
-    membership::{Cluster, Peer},
+    membership::{Cluster, Peer, cluster::is_majority},
 };
 
 /// Times for watching members and for sending them changes, in milliseconds.
@@ -38,7 +41,7 @@ pub(crate) const ALONE_MILLIS: Millis = 180_000;
 pub(crate) enum Transition {
     /// The member was down, and its messages arrive again.
     Returned(Incarnation),
-    /// A majority reports the member as silent, or it was removed from the cluster. The leases of its clients begin.
+    /// A majority of the voters reports the member as silent, or it was removed from the cluster. The leases of its clients begin.
     Confirmed(Incarnation),
     /// The member has been silent here for [`ALONE_MILLIS`] without a majority to confirm it. Its clients get no
     /// further lease.
@@ -87,6 +90,8 @@ pub struct Member {
     pub(super) silent_since: Option<Tick>,
     /// The nodes that the member reports as silent.
     pub(super) reports_silent: BTreeSet<NodeId>,
+    /// How many other members it has, according to its last heartbeat.
+    peer_count: u32,
     /// Whether the member reports that it does not receive this node's messages.
     suspects_this_node: bool,
     /// When a digest of the member last matched the replicas here. None if none has since the member was down.
@@ -94,6 +99,8 @@ pub struct Member {
     /// Since when replicas of the member's publications may be outdated: its last message before a silence or a pause.
     /// Set while the member is [`Contact::Resyncing`], and kept if it falls silent again.
     stale_since: Option<Tick>,
+    /// When this node noticed that the contact is not [`Contact::Current`]. None while it is.
+    absent_since: Option<Tick>,
     /// When this node ran again after a pause. None once a heartbeat has come that the member sent after that. Until then its
     /// messages may have waited in the socket, and say nothing of the present.
     backlog_until: Option<Tick>,
@@ -126,6 +133,17 @@ impl Member {
     /// Whether both directions are broken: the stream to the member cannot be opened, and no messages arrive from it.
     pub(crate) fn is_unreachable(&self) -> bool {
         matches!(self.progress.link, StreamState::Refused | StreamState::Failed) && !self.contact().is_receiving()
+    }
+
+    /// Whether nothing has arrived from the member for longer than a tombstone is kept. Such a member has missed removals
+    /// that are forgotten anyway, so waiting for it protects nothing. Anti-entropy repairs it if it returns.
+    pub(crate) fn is_long_gone(&self, now: Tick) -> bool {
+        let since = match self.contact() {
+            Contact::Silent(since) => Some(since),
+            Contact::Unknown => self.absent_since,
+            Contact::Resyncing | Contact::Current => None,
+        };
+        since.is_some_and(|since| now.since(since) >= limits::TOMBSTONE_MILLIS)
     }
 
     /// Whether this node should relay the changes of `node` to the member, because the member does not receive them
@@ -172,6 +190,8 @@ pub(crate) struct Members {
     cluster: Arc<Cluster>,
     /// Whether this node loads, serves or leaves. Readers see a change after [`Members::publish`].
     pub phase: Phase,
+    /// Whether this node counts towards majorities.
+    suffrage: Suffrage,
     /// The clock that this node shares with them.
     pub clock: SteadyClock,
     /// The members, in the order in which this node learned of them.
@@ -185,7 +205,7 @@ pub(crate) struct Members {
 
 impl Members {
     /// The members at the start of a node. A single node serves at once. A node that has `peers` or `joins` a cluster
-    /// begins by loading.
+    /// begins by loading. All count as voters until [`Self::set`] says otherwise.
     pub(crate) fn new(
         settings: MemberSettings,
         this: Incarnation,
@@ -194,30 +214,41 @@ impl Members {
         joins: bool,
     ) -> Self {
         let phase = if peers.is_empty() && !joins { Phase::Serving } else { Phase::Loading };
-        let cluster = Arc::new(Cluster { this, address, phase, peers: Vec::new() });
+        let suffrage = Suffrage::Voter;
+        let cluster = Arc::new(Cluster { this, address, phase, suffrage, peers: Vec::new() });
         let clock = SteadyClock::proposed(this.since);
-        let mut members =
-            Self { settings, cluster, phase, clock, all: Vec::new(), transitions: Vec::new(), last_number: 0 };
+        let mut members = Self {
+            settings,
+            cluster,
+            phase,
+            suffrage,
+            clock,
+            all: Vec::new(),
+            transitions: Vec::new(),
+            last_number: 0,
+        };
         for address in peers.iter().cloned() {
-            members.add(address);
+            members.add(address, Suffrage::Voter);
         }
         members.publish();
         members
     }
 
-    /// Appends a member of which only the address is known. Does not check for duplicates, or publish the change.
-    fn add(&mut self, address: CompactString) {
+    /// Appends a member that has not been heard yet. Does not check for duplicates, or publish the change.
+    fn add(&mut self, address: CompactString, suffrage: Suffrage) {
         let progress = Progress::new(self.settings.sync_window, self.last_number);
-        self.all.push(Member { peer: Peer::unheard(address), progress, ..Member::default() });
+        self.all.push(Member { peer: Peer { suffrage, ..Peer::unheard(address) }, progress, ..Member::default() });
     }
 
     /// Replaces the list of members. `addresses` may include this node. A removed member counts as dead, and its recent
     /// changes are relayed to the others. `time` is hybrid time.
-    pub(crate) fn set(&mut self, addresses: Vec<CompactString>, time: Millis) {
-        let mut addresses: BTreeSet<CompactString> = addresses.into_iter().collect();
-        addresses.remove(&self.cluster.address);
+    pub(crate) fn set(&mut self, mut addresses: BTreeMap<CompactString, Suffrage>, time: Millis) {
+        self.suffrage = addresses.remove(&self.cluster.address).unwrap_or(self.suffrage);
         let removed: Vec<Member> =
-            self.all.extract_if(.., |member| !addresses.remove(&member.peer.listed_address)).collect();
+            self.all.extract_if(.., |member| !addresses.contains_key(&member.peer.listed_address)).collect();
+        for Member { peer, .. } in &mut self.all {
+            peer.suffrage = addresses.remove(&peer.listed_address).unwrap_or(peer.suffrage);
+        }
         for member in removed {
             self.last_number = self.last_number.max(member.progress.highest_number() + 1);
             let Some(incarnation) = member.peer.incarnation else { continue };
@@ -227,9 +258,15 @@ impl Members {
                 other.progress.scan(Some(incarnation.node), recent(time));
             }
         }
-        for address in addresses {
-            self.add(address);
+        for (address, suffrage) in addresses {
+            self.add(address, suffrage);
         }
+    }
+
+    /// Whether another member has more members than this node. A node starts with the list from its settings, which
+    /// lacks the non-voters and all others that have joined later.
+    pub(crate) fn is_list_incomplete(&self) -> bool {
+        self.all.iter().any(|member| member.contact().is_receiving() && member.peer_count as usize > self.all.len())
     }
 
     /// Whether this node has never had another member since its start. Then nobody has replicas, and it needs no
@@ -272,10 +309,29 @@ impl Members {
     }
 
     /// Whether all members serve, and each receives the messages of all others. Only then may tombstones be forgotten
-    /// early.
-    pub(crate) fn is_fully_connected(&self) -> bool {
-        let is_well = |member: &Member| member.peer.phase == Phase::Serving && member.reports_silent.is_empty();
-        self.are_all_current() && self.all.iter().all(|member| is_well(member) && !member.suspects_this_node)
+    /// early. Members that are long gone here, and that no other member hears, do not count.
+    pub(crate) fn is_fully_connected(&self, now: Tick) -> bool {
+        // The id of a member that nobody hears may be unknown here, although others remember it.
+        let gone: Vec<Option<NodeId>> =
+            self.all.iter().filter(|member| member.is_long_gone(now)).map(|member| member.peer.id()).collect();
+        let is_unknown = |node: NodeId| {
+            node != self.cluster.this.node && self.all.iter().all(|member| member.peer.id() != Some(node))
+        };
+        let is_gone = |node: &NodeId| gone.contains(&Some(*node)) || (gone.contains(&None) && is_unknown(*node));
+        self.all.iter().filter(|member| !member.is_long_gone(now)).all(|member| {
+            member.contact() == Contact::Current
+                && member.peer.phase == Phase::Serving
+                && !member.suspects_this_node
+                && member.reports_silent.iter().all(is_gone)
+                && gone.iter().flatten().all(|node| member.needs_relay_of(*node))
+        })
+    }
+
+    /// Whether a client that subscribed at `subscribed` may have come from a member whose clock this node has not heard
+    /// since. Clients leave a lost member within [`ALONE_MILLIS`], so an earlier loss does not count.
+    pub(crate) fn may_have_come_from_absent(&self, subscribed: Tick) -> bool {
+        let mut absences = self.all.iter().filter_map(|member| member.absent_since);
+        absences.any(|since| (since..since + ALONE_MILLIS).contains(&subscribed))
     }
 
     /// Whether messages of an incarnation arrive here, and whether its replicas may be outdated. None if it is not the
@@ -301,12 +357,18 @@ impl Members {
     /// Replaces the [`Cluster`] view if anything has changed. Returns the previous view in that case.
     pub(crate) fn publish(&mut self) -> Option<Arc<Cluster>> {
         let peers = || self.all.iter().map(|member| &member.peer);
-        if self.phase == self.cluster.phase && peers().eq(&self.cluster.peers) {
+        if self.phase == self.cluster.phase && self.suffrage == self.cluster.suffrage && peers().eq(&self.cluster.peers)
+        {
             return None;
         }
         let Cluster { this, address, .. } = &*self.cluster;
-        let cluster =
-            Cluster { this: *this, address: address.clone(), phase: self.phase, peers: peers().cloned().collect() };
+        let cluster = Cluster {
+            this: *this,
+            address: address.clone(),
+            phase: self.phase,
+            suffrage: self.suffrage,
+            peers: peers().cloned().collect(),
+        };
         Some(std::mem::replace(&mut self.cluster, Arc::new(cluster)))
     }
 
@@ -338,8 +400,14 @@ impl Members {
             self.transitions.extend(member.peer.incarnation.map(Transition::Replaced));
             let listed_address = member.peer.listed_address.clone();
             let address = member.peer.address.clone();
-            let peer = Peer { address, incarnation: Some(from), ..Peer::unheard(listed_address) };
-            *member = Member { peer, progress: std::mem::take(&mut member.progress), ..Member::default() };
+            let peer = Peer {
+                address,
+                incarnation: Some(from),
+                suffrage: member.peer.suffrage,
+                ..Peer::unheard(listed_address)
+            };
+            let progress = std::mem::take(&mut member.progress);
+            *member = Member { peer, progress, absent_since: member.absent_since, ..Member::default() };
         }
         Some(member)
     }
@@ -374,6 +442,7 @@ impl Members {
             phase = phase.max(heartbeat.phase);
             member.peer.skewed = now.wall.abs_diff(heartbeat.wall) > self.settings.skew;
             member.known = heartbeat.known.clone();
+            member.peer_count = heartbeat.peer_count;
             member.progress.set_relay_requests(now.tick, lacks.unwrap_or_default());
         }
         // A member that does not receive this node's messages stays suspect, so that no writes are forwarded to it.
@@ -386,18 +455,20 @@ impl Members {
     }
 
     /// Marks members as suspect when they have been silent for too long. Marks them as down, and queues a
-    /// [`Transition`], when a majority finds them silent, or after [`ALONE_MILLIS`].
+    /// [`Transition`], when a majority of the voters finds them silent, or after [`ALONE_MILLIS`].
     pub(crate) fn poll(&mut self, now: Tick) {
         // Find all silent members first, because their last reports must not count as votes.
         for member in &mut self.all {
             if let Some(at) = member.heard.filter(|at| now.since(*at) >= self.settings.suspect) {
                 member.silent_since.get_or_insert(at);
             }
+            member.absent_since = (member.contact() != Contact::Current).then(|| member.absent_since.unwrap_or(now));
         }
         for index in 0..self.all.len() {
-            let is_silent_for_majority = self.is_silent_for_majority(&self.all[index]);
-            let member = &mut self.all[index];
+            let member = &self.all[index];
             let Some(since) = member.silent_since.filter(|_| member.peer.state != MemberState::Down) else { continue };
+            let is_silent_for_majority = self.is_silent_for_majority(member);
+            let member = &mut self.all[index];
             if !is_silent_for_majority && now.since(since) < ALONE_MILLIS {
                 member.peer.state = MemberState::Suspect;
                 continue;
@@ -409,14 +480,14 @@ impl Members {
         }
     }
 
-    /// Whether a majority of all nodes finds `member` silent. It counts this node, and the reports of members that are
-    /// not silent themselves.
+    /// Whether a majority of the voters finds `member` silent, as this node does. It counts this node if that votes, and
+    /// the reports of voters that are not silent themselves. So non-voters neither help nor hinder a verdict.
     fn is_silent_for_majority(&self, member: &Member) -> bool {
-        let reports_silent = |other: &&Member| {
+        let reports_silent = |other: &Member| {
             other.contact().is_receiving() && member.peer.id().is_some_and(|id| other.reports_silent.contains(&id))
         };
-        let voters = self.all.len() + 1;
-        1 + self.all.iter().filter(reports_silent).count() > voters / 2
+        let others = self.all.iter().map(|other| (other.peer.suffrage, reports_silent(other)));
+        is_majority(others.chain([(self.suffrage, true)]))
     }
 
     /// The earliest time at which any member becomes suspect or down, or must be sent something.
@@ -438,6 +509,7 @@ impl Members {
             member.heard = member.heard.map(|_| now);
             member.silent_since = None;
             member.reports_silent.clear();
+            member.absent_since.get_or_insert(now);
             member.backlog_until = Some(now);
             member.progress.resume_after_pause(now, by);
         }
@@ -482,6 +554,7 @@ impl Members {
             phase: self.phase,
             missed: silent.filter_map(|member| member.peer.id()).collect(),
             stale_for: stale_since.map_or(0, |since| now.tick.since(since)),
+            peer_count: self.all.len() as u32,
             receiver_state,
             lacks: self.relay_requests(),
             known: self.gossip_for(to),

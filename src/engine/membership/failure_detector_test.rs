@@ -74,6 +74,7 @@ impl Watch {
             known: Vec::new(),
             status_digest: 0,
             stale_for: 0,
+            peer_count: 0,
         };
         self.identify(&address(index), incarnation(index as u128, 1));
         self.hear(index, Some(&heartbeat));
@@ -390,6 +391,7 @@ impl TimedWatch {
                     known: Vec::new(),
                     status_digest: 0,
                     stale_for: 0,
+                    peer_count: 0,
                 };
                 self.watch.identify(&address(*index), known.unwrap_or(incarnation(*index as u128, 1)));
                 self.watch.hear(*index, Some(&heartbeat));

@@ -6,8 +6,9 @@
 //! this node receives from the member. `StreamState` is whether this node can send to it. `Phase` is what the member
 //! says of itself: loading, serving or leaving. `MemberState` is the verdict: up, suspect or down.
 //!
-//! A member is suspect when it is silent, or does not receive this node's messages. It is down when a majority finds it
-//! silent, or when it has been silent here for `ALONE_MILLIS`. A pause of this node does not count as silence.
+//! A member is suspect when it is silent, or does not receive this node's messages. It is down when it is silent here and
+//! for a majority of the voters, or when it has been silent here for `ALONE_MILLIS`. A pause of this node does not count
+//! as silence.
 
 mod cluster;
 mod failure_detector;

@@ -1,11 +1,11 @@
 //! Messages from and to other members, and membership changes.
 
-use std::{ops::Range, sync::Arc};
+use std::{collections::BTreeMap, ops::Range, sync::Arc};
 
 use compact_str::CompactString;
 use roster_model::{
     ClockMerge, HybridClock, HybridTime, Incarnation, Millis, NodeId, Now, PublicationId, PublicationState, SteadyTime,
-    Tick, Version, limits,
+    Suffrage, Tick, Version, limits,
 };
 use roster_wire::peer::{Message, Phase};
 
@@ -24,7 +24,7 @@ impl Node {
 
     /// Replaces the list of members with `addresses`, which may include this node. A removed member counts as dead, so
     /// the leases of its clients begin. For a joining node, this also starts the timeout of loading.
-    pub(super) fn membership(&mut self, now: Now, addresses: Vec<CompactString>) {
+    pub(super) fn membership(&mut self, now: Now, addresses: BTreeMap<CompactString, Suffrage>) {
         self.detect_pause(now);
         self.members.set(addresses, self.time(now));
         // One voter less may make a majority.

@@ -1,12 +1,12 @@
 //! The inputs of a node.
 
-use std::{net::IpAddr, ops::Range, sync::Arc};
+use std::{collections::BTreeMap, net::IpAddr, ops::Range, sync::Arc};
 
 use compact_str::CompactString;
 use roster_model::{
     Attributes, ClientId, CloseReason, CommittedChange, ConfigKey, HybridTime, Incarnation, Instance, Millis,
     NamePattern, NamespaceQuotas, ProbeResult, Proposal, PublicationId, PublicationState, Recipient, ServiceKey,
-    SteadyTime, Switch, Tick, WatchedName,
+    SteadyTime, Suffrage, Switch, Tick, WatchedName,
 };
 use roster_wire::{
     ListenContext,
@@ -121,8 +121,8 @@ pub enum Input {
         /// Whether the disk is empty: begins again with all publications.
         all: bool,
     },
-    /// The members of the cluster changed. This node may be among them.
-    Membership { members: Vec<CompactString> },
+    /// The members of the cluster changed: their main addresses, and whether they vote. This node may be among them.
+    Membership { members: BTreeMap<CompactString, Suffrage> },
     /// The node is about to stop. Other nodes take over its clients.
     Leave,
 }

@@ -217,6 +217,10 @@ impl Node {
             return Some(Tick(0));
         }
         let until = loading.until?;
+        if self.members.is_list_incomplete() {
+            // Members leave the publications of reachable owners to those, so the unknown ones are missing here.
+            return Some(until);
+        }
         let lacking = self.members.all.iter().filter(|member| member.replicas_verified.is_none());
         let due =
             lacking.map(|member| if self.members.can_serve_without(member) { loading.grace_until } else { until });

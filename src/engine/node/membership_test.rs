@@ -6,11 +6,11 @@ use roster_wire::peer::{Heartbeat, MemberState, Message, Phase};
 use super::*;
 use crate::{
     membership::ALONE_MILLIS,
-    node::nodes_test::{Nodes, address, key, one},
+    node::nodes_test::{Nodes, address, key, member_list, one},
 };
 
 fn list(members: &[usize]) -> Input {
-    Input::Membership { members: members.iter().copied().map(address).collect() }
+    member_list(members, &[])
 }
 
 /// Polls only the node with this index for `millis`, and drops its messages. Returns whether it finished loading.
@@ -92,6 +92,7 @@ fn messages_of_a_removed_member_are_ignored() {
         known: Vec::new(),
         status_digest: 0,
         stale_for: 0,
+        peer_count: 0,
     };
     for message in [Message::Sync { number: 9, states: vec![state] }, Message::Heartbeat(heartbeat)] {
         nodes.handle(0, Input::Peer { address: address(1), from, message });
@@ -304,6 +305,7 @@ fn a_lease_that_begins_after_a_pause_is_not_extended_by_the_pause() {
                 known: Vec::new(),
                 status_digest: 0,
                 stale_for: 0,
+                peer_count: 0,
             };
             nodes.handle(0, Input::Peer { address: address(1), from, message: Message::Heartbeat(heartbeat) });
         } else {

@@ -4,6 +4,8 @@
 //! and nothing is random, so that tests can simulate a node. It has no sockets, files or clocks.
 
 #[cfg(test)]
+mod absent_member_test;
+#[cfg(test)]
 mod acks_test;
 mod beat;
 #[cfg(test)]
@@ -40,6 +42,8 @@ mod merge_test;
 mod node_test;
 #[cfg(test)]
 mod nodes_test;
+#[cfg(test)]
+mod non_voters_test;
 mod output;
 #[cfg(test)]
 mod overload_test;
@@ -364,7 +368,7 @@ impl Node {
         if self.probes.next_due().is_some_and(|due| due <= now.tick) {
             self.poll_probes(now, out);
         }
-        self.push.refresh_some(now.tick, || self.members.are_all_current());
+        self.push.refresh_some(now.tick, |subscribed| self.members.may_have_come_from_absent(subscribed));
         self.push.poll(now, &self.registry, &self.clock, out);
         self.trace_push_events(now);
     }

@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use roster_model::{Attributes, ClientId, Instance, NodeId, ProbeResult, PublicationState, Published, ServiceKey};
+use roster_model::{
+    Attributes, ClientId, Instance, NodeId, ProbeResult, PublicationState, Published, ServiceKey, Suffrage,
+};
 use roster_wire::peer::{JournalTime, Message};
 
 use super::*;
@@ -42,6 +44,8 @@ pub(super) struct Nodes {
     cuts: BTreeSet<(usize, usize)>,
     /// The probes that nodes have started: the time, the node and the port.
     pub(super) probes: Vec<(Tick, usize, u16)>,
+    /// If set, pushes are acknowledged at once, and this has the client of each.
+    pub(super) pushed: Option<Vec<ClientId>>,
     /// The results of probes of these ports. Probes of all other ports succeed.
     pub(super) broken: BTreeMap<u16, ProbeResult>,
     /// Whether to skip the check of invariants after each step, which is too slow with very many clients.
@@ -50,6 +54,13 @@ pub(super) struct Nodes {
 
 pub(super) fn address(index: usize) -> CompactString {
     compact_str::format_compact!("n{index}:8848")
+}
+
+/// The input that makes these nodes the members.
+pub(super) fn member_list(voters: &[usize], non_voters: &[usize]) -> Input {
+    let voters = voters.iter().map(|index| (address(*index), Suffrage::Voter));
+    let non_voters = non_voters.iter().map(|index| (address(*index), Suffrage::NonVoter));
+    Input::Membership { members: voters.chain(non_voters).collect() }
 }
 
 pub(super) fn key(name: &str) -> ServiceKey {
@@ -79,6 +90,7 @@ impl Nodes {
             lost: |_| false,
             cuts: BTreeSet::new(),
             probes: Vec::new(),
+            pushed: None,
             broken: BTreeMap::new(),
             unchecked: false,
         };
@@ -115,11 +127,10 @@ impl Nodes {
     /// Gives a node a new list of other members. Its streams to and from former members end.
     pub(super) fn set_peers(&mut self, index: usize, others: &[usize]) {
         self.lists[index] = others.to_vec();
-        let members: Vec<CompactString> = others.iter().copied().map(address).collect();
         if self.nodes[index].is_none() {
             return;
         }
-        self.handle(index, Input::Membership { members });
+        self.handle(index, member_list(others, &[]));
         for gone in (0..self.nodes.len()).filter(|other| !others.contains(other)) {
             self.links[index][gone] = false;
             if std::mem::take(&mut self.links[gone][index]) {
@@ -228,6 +239,15 @@ impl Nodes {
                 self.probes.push((now.tick, index, probe.probe.port));
                 let result = self.broken.get(&probe.probe.port).cloned().unwrap_or(ProbeResult::Passed);
                 self.handle(index, Input::Probed { probe: probe.id, result });
+            }
+            if let Output::Push(push) = &output
+                && let Some(pushed) = &mut self.pushed
+            {
+                pushed.push(push.client.clone());
+                self.handle(
+                    index,
+                    Input::Acked { client: push.client.clone(), push: Some(push.number), success: true },
+                );
             }
             let Output::Peer { to, message } = output else { continue };
             let to = self.index_of(to);

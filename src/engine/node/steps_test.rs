@@ -137,6 +137,7 @@ impl Counted {
                         known: Vec::new(),
                         status_digest: 0,
                         stale_for: 0,
+                        peer_count: 0,
                     }),
                 );
             }
@@ -346,7 +347,7 @@ fn no_hold_of_the_lock_grows_with_the_registry() {
     node.alive = vec![3];
     node.pass(40_000);
     node.begin("other members");
-    node.handle(Input::Membership { members: vec![address(3), address(4)] });
+    node.handle(nodes_test::member_list(&[3, 4], &[]));
     node.pass(1_000);
 
     let mut again = Counted::new(SETTINGS, node.now.wall);

@@ -3,6 +3,10 @@
 //! An SDK ignores a list whose stamp is below that of its last one, and acknowledges it all the same. That happens when
 //! it comes from a node whose hybrid clock is ahead, and this node has not heard that clock. Without a refresh, the
 //! subscriber would keep its old list until the service changes.
+//!
+//! While a member is absent, each new subscription is refreshed once, which covers the usual lead of a clock. Only those
+//! that were made soon after the member was lost are refreshed again. So a dead member costs one push for each later
+//! subscription, however long it stays dead.
 
 use roster_model::{Millis, Tick, limits};
 
@@ -17,11 +21,20 @@ const RESTART_LEAD_MILLIS: Millis = 10_000;
 /// How far the hybrid clock of an unreachable member is usually ahead at most.
 const CLOCK_LEAD_MILLIS: Millis = 3 * RESTART_LEAD_MILLIS;
 
+/// The planned refresh of one subscription.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Refresh {
+    /// When the client subscribed.
+    subscribed: Tick,
+    /// The time since the previous list. It doubles when the refresh is repeated.
+    delay: Millis,
+}
+
 /// The subscriptions that get their list again.
 #[derive(Debug, Default)]
 pub(super) struct Refreshes {
-    /// Refreshes of single subscriptions. The value is the delay, which doubles when the refresh is repeated.
-    pub(super) planned: DelayedTasks<(Topic, ClientNo), Millis>,
+    /// Refreshes of single subscriptions.
+    pub(super) planned: DelayedTasks<(Topic, ClientNo), Refresh>,
     /// The next subscription, while all subscriptions are being refreshed after a jump of the clock.
     cursor: Option<(Topic, ClientNo)>,
 }
@@ -32,17 +45,19 @@ impl Refreshes {
         self.cursor.map(|_| Tick(0)).or_else(|| self.planned.next_due())
     }
 
-    /// Schedules the refresh of a subscription in `delay` milliseconds, unless an earlier one is scheduled.
-    fn plan(&mut self, now: Tick, subscription: (Topic, ClientNo), delay: Millis) {
-        self.planned.add(subscription, delay, now + delay);
+    /// Schedules the refresh of a subscription after its delay, unless an earlier one is scheduled. If the client has
+    /// subscribed before, the first time counts, because that is when it came from another node.
+    fn plan(&mut self, now: Tick, subscription: (Topic, ClientNo), refresh: Refresh) {
+        self.planned.merge(subscription, refresh, now + refresh.delay, |planned, later| planned.delay = later.delay);
     }
 
-    /// Takes the next subscription whose refresh is due. While a member is unreachable, nobody knows how far its clock
-    /// is ahead. So the refresh is repeated with backoff, up to the greatest lead that a node follows.
-    fn pop_due(&mut self, now: Tick, hears_all: impl Fn() -> bool) -> Option<(Topic, ClientNo)> {
-        let (subscription, delay) = self.planned.pop_due(now)?;
-        if !hears_all() && delay < limits::FOLLOWED_MILLIS {
-            self.plan(now, subscription, 2 * delay);
+    /// Takes the next subscription whose refresh is due. While the member that its client may have come from is absent,
+    /// nobody knows how far that clock is ahead. So the refresh is repeated with backoff, up to the greatest lead that a
+    /// node follows.
+    fn pop_due(&mut self, now: Tick, may_be_from_absent: impl Fn(Tick) -> bool) -> Option<(Topic, ClientNo)> {
+        let (subscription, refresh) = self.planned.pop_due(now)?;
+        if refresh.delay < limits::FOLLOWED_MILLIS && may_be_from_absent(refresh.subscribed) {
+            self.plan(now, subscription, Refresh { delay: 2 * refresh.delay, ..refresh });
         }
         Some(subscription)
     }
@@ -52,7 +67,11 @@ impl PushEngine {
     /// Schedules a second push for a client that subscribed while a member was unreachable. The client may have a later
     /// timestamp from that member, and so have ignored this node's list.
     pub(crate) fn plan_refresh(&mut self, now: Tick, service: ServiceNo, client: ClientNo) {
-        self.refreshes.plan(now, (Topic::Service(service), client), CLOCK_LEAD_MILLIS);
+        self.refreshes.plan(
+            now,
+            (Topic::Service(service), client),
+            Refresh { subscribed: now, delay: CLOCK_LEAD_MILLIS },
+        );
     }
 
     /// Handles a jump of the hybrid clock `by` milliseconds forward. If that is more than two restarts explain,
@@ -64,8 +83,9 @@ impl PushEngine {
     }
 
     /// Schedules pushes for one batch of the subscriptions whose refresh is due, even if their lists are unchanged.
-    /// `hears_all` says whether all members are reachable.
-    pub(crate) fn refresh_some(&mut self, now: Tick, hears_all: impl Fn() -> bool) {
+    /// `may_be_from_absent` says whether a client that subscribed at a given time may have come from a member that is
+    /// still absent.
+    pub(crate) fn refresh_some(&mut self, now: Tick, may_be_from_absent: impl Fn(Tick) -> bool) {
         for _ in 0..limits::PUSHES_PER_POLL {
             let next = self.refreshes.cursor.take().and_then(|cursor| {
                 let mut rest = self.deliveries.range(cursor..).map(|(key, _)| *key);
@@ -73,7 +93,9 @@ impl PushEngine {
                 self.refreshes.cursor = rest.next();
                 Some(next)
             });
-            let Some((topic, client)) = next.or_else(|| self.refreshes.pop_due(now, &hears_all)) else { return };
+            let Some((topic, client)) = next.or_else(|| self.refreshes.pop_due(now, &may_be_from_absent)) else {
+                return;
+            };
             self.end_in_flight(topic, client);
             self.deliveries.entry((topic, client)).and_modify(|delivery| delivery.forget_content());
             self.schedule(PushTask::Subscriber(topic, client), Burst::at(now), now);
@@ -89,7 +111,7 @@ mod tests {
 
     /// The last node of the subscriber was more than a minute ahead, and never came back.
     #[test]
-    fn a_list_is_pushed_again_with_backoff_until_all_members_are_heard() {
+    fn a_list_is_pushed_again_with_backoff_until_the_absent_member_is_heard() {
         let mut scene = Scene::settled();
         let (service, client) = scene.numbers("b", "s");
         let start = scene.now;
@@ -97,7 +119,7 @@ mod tests {
         let mut seconds = Vec::new();
         while let Some(due) = scene.engine.refreshes.next_due() {
             scene.now = due;
-            scene.engine.refresh_some(due, || due > Tick(start.0 + 300_000));
+            scene.engine.refresh_some(due, |subscribed| subscribed == start && due <= Tick(start.0 + 300_000));
             seconds.extend(scene.acknowledge_all(1_000).iter().map(|_| due.since(start) / 1_000));
         }
         assert_eq!(seconds, [30, 90, 210, 450]);

@@ -7,7 +7,7 @@
 
 use std::iter;
 
-use roster_model::{Outcome, ProposalId};
+use roster_model::{ClusterVersion, Outcome, ProposalId, limits};
 use serde::{Deserialize, Serialize};
 
 use crate::state_machine::{State, apply::Edit};
@@ -15,9 +15,11 @@ use crate::state_machine::{State, apply::Edit};
 /// How many numbers an origin may be ahead of a proposal that somebody still waits for. If it is further ahead, that
 /// proposal is late. Callers wait for seconds, and no node proposes so much in that time.
 pub(super) const WINDOW: u64 = 32_768;
-/// How many origins are remembered. If there are more, the one that was idle for the longest is forgotten. Nodes start
-/// much less often than a proposal is repeated.
-pub(super) const ORIGINS: usize = 32;
+/// How many origins are remembered. If there are more, the one that was idle for the longest is forgotten. While a
+/// proposal is repeated, each member of the largest cluster would have to start three times to push its origin out.
+pub(super) const ORIGINS: usize = 4 * limits::CLUSTER_SIZE;
+/// The same before [`ClusterVersion::NON_VOTERS`]. All members must forget the same origins, or their states would differ.
+pub(super) const FORMER_ORIGINS: usize = 32;
 /// How many outcomes each proposal may remove, so that no proposal takes long.
 const FORGOTTEN_AT_ONCE: usize = 4;
 
@@ -52,6 +54,11 @@ impl State {
         newest.map_or(0, |(newest, done)| done.oldest.max(newest.saturating_sub(WINDOW)))
     }
 
+    /// How many origins the cluster version lets this state remember.
+    fn max_origins(&self) -> usize {
+        if self.version() >= ClusterVersion::NON_VOTERS { ORIGINS } else { FORMER_ORIGINS }
+    }
+
     /// Each remembered proposer as `(turn of its newest proposal, origin)`, so the minimum is the one that has been
     /// idle longest.
     fn origins(&self) -> impl Iterator<Item = (u64, u128)> {
@@ -67,7 +74,7 @@ impl State {
 
 impl Edit<'_> {
     /// Stores the outcome of a proposal for deduplication, and advances the turn. Also forgets a few outcomes that its
-    /// proposer no longer waits for and, beyond [`ORIGINS`] proposers, all outcomes of the idlest one.
+    /// proposer no longer waits for and, beyond [`State::max_origins`], all outcomes of the idlest one.
     pub(super) fn remember(&mut self, id: &ProposalId, outcome: Outcome) {
         let is_new_origin = self.state.numbers(id.origin).next().is_none();
         self.state.turn += 1;
@@ -76,7 +83,7 @@ impl Edit<'_> {
         let oldest = self.state.oldest(id.origin);
         let settled = self.state.numbers(id.origin).map(|(number, _)| number).take_while(|number| *number < oldest);
         self.forget_done(id.origin, settled.take(FORGOTTEN_AT_ONCE).collect());
-        if is_new_origin && self.state.origins().count() > ORIGINS {
+        if is_new_origin && self.state.origins().count() > self.state.max_origins() {
             let (_, idlest) = self.state.origins().min().expect("there are origins");
             self.forget_done(idlest, self.state.numbers(idlest).map(|(number, _)| number).collect());
         }

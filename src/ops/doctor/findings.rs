@@ -183,8 +183,8 @@ fn of_group(language: Language, group: &Status) -> Option<Finding> {
             ),
             phrase!(
                 language,
-                "A majority of the nodes must run and reach each other.",
-                "多数节点必须运行并能互相访问。"
+                "A majority of the voters must run and reach each other.",
+                "多数投票节点必须运行并能互相访问。"
             ),
         )
     })

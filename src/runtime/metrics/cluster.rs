@@ -48,7 +48,7 @@ pub(super) fn publish(stats: &Stats, cluster: &Cluster) {
 #[cfg(test)]
 mod tests {
     use roster_engine::{distro::DistroCounts, membership::Peer};
-    use roster_model::{Incarnation, NodeId};
+    use roster_model::{Incarnation, NodeId, Suffrage};
 
     use super::*;
     use crate::metrics::Metrics;
@@ -58,7 +58,8 @@ mod tests {
         let peer = |state, skewed| Peer { state, phase: Phase::Serving, skewed, ..Peer::unheard("n:1".into()) };
         let peers = vec![peer(MemberState::Up, true), peer(MemberState::Up, false), peer(MemberState::Suspect, true)];
         let this = Incarnation { node: NodeId(1), since: 1_500 };
-        let cluster = Cluster { this, address: "own:1".into(), phase: Phase::Loading, peers };
+        let cluster =
+            Cluster { this, address: "own:1".into(), phase: Phase::Loading, suffrage: Suffrage::Voter, peers };
         let distro = DistroCounts {
             records: 101,
             orphans: 102,

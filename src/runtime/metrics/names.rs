@@ -164,7 +164,7 @@ metrics! {
     pub RAFT_TERM: Gauge "roster_raft_term" [];
     /// Raft log indexes: last entry, committed, applied, in a snapshot, purged.
     pub RAFT_INDEX: Gauge "roster_raft_index" ["up_to"];
-    /// Members of the Raft group, by whether they vote.
+    /// Members of the Raft group, by whether they vote: yes, no while they join, or non-voter.
     pub RAFT_MEMBERS: Gauge "roster_raft_members" ["votes"];
     /// The cluster version that this node has applied.
     pub CLUSTER_VERSION: Gauge "roster_cluster_version" [];

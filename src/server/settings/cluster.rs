@@ -2,7 +2,7 @@
 
 use std::{fmt, marker::PhantomData, net::IpAddr, str::FromStr};
 
-use roster_model::{HostPort, NodeId, PEER_OFFSET};
+use roster_model::{HostPort, NodeId, PEER_OFFSET, Suffrage};
 use roster_net::tls::TlsFiles;
 use serde::{Deserialize, Deserializer, de};
 use thiserror::Error;
@@ -15,6 +15,8 @@ pub struct ClusterSettings {
     pub peers: Vec<HostPort>,
     /// Main addresses of members of the running cluster that this node joins. Empty if it joins none.
     pub join: Vec<HostPort>,
+    /// Whether this node joins as a voter.
+    pub suffrage: Suffrage,
     /// Main address of this node, as it is written in `peers` and as other nodes reach it.
     pub advertise: Option<HostPort>,
     /// Name of the cluster. Nodes with another cluster name are refused.

@@ -21,7 +21,8 @@ use roster_bridge::KubernetesScope;
 use roster_cluster::raft;
 use roster_engine::{configs::ConfigLimits, distro::LeaseSettings, membership::MemberSettings, node, push, registry};
 use roster_model::{
-    ClusterVersion, ContextPath, DEFAULT_NAMESPACE, HostPort, Millis, NamespaceQuotas, PEER_OFFSET, QuotaTable, limits,
+    ClusterVersion, ContextPath, DEFAULT_NAMESPACE, HostPort, Millis, NamespaceQuotas, PEER_OFFSET, QuotaTable,
+    Suffrage, limits,
 };
 use roster_ops::recorder::RecorderSettings;
 use roster_runtime::{
@@ -142,6 +143,9 @@ settings! {
     peer_tls_optional: bool = false;
 
     [Some("Cluster")]
+    /// With join: join as a non-voter, which serves clients but does not count towards the quorum [default: false]
+    #[arg(num_args = 0..=1, default_missing_value = "true")]
+    non_voter: bool = false;
     /// Name of the cluster; nodes with another cluster name are refused [default: roster]
     cluster: String = "roster".to_owned();
     /// Connect to the cluster port of a node through another address: ID=HOST:PORT or HOST:PORT=HOST:PORT, separated by commas
@@ -366,6 +370,11 @@ impl CompleteSettings {
             "cannot be combined with peers: peers creates a new cluster, join adds this node to a running one",
         )?;
         refuse(
+            self.non_voter && self.join.0.is_empty(),
+            "non_voter",
+            "needs join: a non-voter joins a running cluster. To take the vote from a member, use `roster cluster demote`",
+        )?;
+        refuse(
             self.port == 0 && !self.join.0.is_empty(),
             "port",
             "must not be 0 with join, because the other nodes need to know the port",
@@ -416,6 +425,7 @@ impl CompleteSettings {
         let cluster = ClusterSettings {
             peers: std::mem::take(&mut self.peers.0),
             join: std::mem::take(&mut self.join.0),
+            suffrage: Suffrage::from_non_voter(self.non_voter),
             advertise: self.advertise.0.take(),
             name: std::mem::take(&mut self.cluster),
             secret: self.peer_secret.0.take(),

@@ -127,6 +127,7 @@ fn heartbeat() -> impl Strategy<Value = Heartbeat> {
                 known,
                 status_digest,
                 stale_for,
+                peer_count: status_digest as u32,
             }
         })
 }
@@ -313,6 +314,7 @@ fn version_3_reads_for_ever() {
         known: Vec::new(),
         status_digest: 0,
         stale_for: 0,
+        peer_count: 0,
     };
     assert_eq!(decode(frame), Ok(Message::Heartbeat(heartbeat)));
 }

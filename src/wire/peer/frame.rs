@@ -121,6 +121,7 @@ fn encode_heartbeat(heartbeat: &Heartbeat) -> proto::Heartbeat {
         known: heartbeat.known.iter().map(encode_gossip).collect(),
         status_digest: heartbeat.status_digest,
         stale_for: heartbeat.stale_for,
+        peer_count: heartbeat.peer_count,
     }
 }
 
@@ -151,7 +152,7 @@ fn decode_heartbeat(heartbeat: &proto::Heartbeat) -> Result<Heartbeat, MessageEr
     let missed = heartbeat.missed.iter().map(|node| decode_node(*node)).collect();
     let lacks = heartbeat.lacks.iter().map(|address| text("an address", address)).collect::<Result<_, _>>()?;
     let known = heartbeat.known.iter().map(decode_gossip).collect::<Result<_, _>>()?;
-    let proto::Heartbeat { time, wall, status_digest, stale_for, .. } = *heartbeat;
+    let proto::Heartbeat { time, wall, status_digest, stale_for, peer_count, .. } = *heartbeat;
     Ok(Heartbeat {
         time,
         steady: SteadyTime(heartbeat.steady),
@@ -163,6 +164,7 @@ fn decode_heartbeat(heartbeat: &proto::Heartbeat) -> Result<Heartbeat, MessageEr
         known,
         status_digest,
         stale_for,
+        peer_count,
     })
 }
 

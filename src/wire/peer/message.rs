@@ -79,6 +79,8 @@ pub struct Heartbeat {
     pub status_digest: u64,
     /// For how long the sender's replicas from the `missed` members may be incomplete, because of an earlier outage.
     pub stale_for: Millis,
+    /// How many other members the sender has. It tells a starting node whether its own list is complete.
+    pub peer_count: u32,
 }
 
 /// Gossip about a member that the receiver cannot reach.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use roster_cluster::peer::AddressError;
 use roster_engine::node::Input;
-use roster_model::NodeId;
+use roster_model::{NodeId, Suffrage};
 use roster_wire::peer::{Message, encode};
 use tokio::time::timeout;
 use tonic::Code;
@@ -83,10 +83,9 @@ async fn an_incoming_stream_ends_when_its_sender_is_removed() {
 async fn unchanged_and_invalid_member_lists_have_no_effect() {
     let mut both = pair().await;
     both[0].set_members(&[2]);
-    let own = [main_address(2).into(), main_address(1).into(), main_address(2).into()];
-    both[0].peers.set_members(&own).expect("legal");
-    let illegal = [main_address(3).into(), "nowhere".into()];
-    assert_eq!(both[0].peers.set_members(&illegal), Err(AddressError("nowhere".into())));
+    both[0].set_members(&[2, 1, 2]);
+    let illegal = [(main_address(3).into(), Suffrage::Voter), ("nowhere".into(), Suffrage::Voter)];
+    assert_eq!(both[0].peers.set_members(illegal.into()), Err(AddressError("nowhere".into())));
     assert_eq!(peers(&both[0]), [main_address(2)]);
     speak(&mut both, 1).await;
     for member in &mut both {

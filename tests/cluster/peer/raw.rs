@@ -7,7 +7,7 @@ use roster_engine::{
     membership::Cluster,
     node::{Input, NodeError, Reply},
 };
-use roster_model::{Incarnation, NodeId, SteadyTime};
+use roster_model::{Incarnation, NodeId, SteadyTime, Suffrage};
 use roster_net::grpc::{
     peer_client::PeerClient,
     peer_server::{Peer, PeerServer},
@@ -49,6 +49,7 @@ impl Identity {
             this: self.life,
             address: self.address.as_str().into(),
             phase: Phase::Serving,
+            suffrage: Suffrage::Voter,
             peers: Vec::new(),
         };
         let settings = PeerSettings {

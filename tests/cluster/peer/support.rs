@@ -14,7 +14,7 @@ use roster_engine::{
 };
 use roster_model::{
     Attributes, ClientId, HybridTime, Incarnation, NodeId, PublicationId, PublicationState, ServiceKey, SteadyTime,
-    Version,
+    Suffrage, Version,
 };
 use roster_runtime::{DataDir, Runtime};
 use roster_wire::peer::Message;
@@ -167,8 +167,8 @@ impl Member {
 
     /// Replaces the list of other members.
     pub fn set_members(&self, ids: &[u128]) {
-        let members: Vec<_> = ids.iter().map(|id| main_address(*id).into()).collect();
-        self.peers.set_members(&members).expect("legal addresses");
+        let members = ids.iter().map(|id| (main_address(*id).into(), Suffrage::Voter)).collect();
+        self.peers.set_members(members).expect("legal addresses");
     }
 
     /// Sends a member more than its queue and its stream can hold.

@@ -161,7 +161,7 @@ fn judge(
         .then(|| format!("revision {revision} was there before this node began, at host {owner}"))
 }
 
-/// How long a node keeps the publications of a node that it does not hear itself, unless most members miss it too.
+/// How long a node keeps the publications of a node that it does not hear itself, unless most voters miss it too.
 const ALONE: Micros = 170 * SECOND;
 
 /// Whether another node had the publication before this one started, and has been connected to both since. Then this node does
@@ -179,10 +179,9 @@ fn is_known_by_another(world: &World, owner: usize, host: usize, at: Micros, lea
     });
     // It may have started with a list of members from before the owner was added.
     let knew_owner = world.hosts[host].knows(owner) && world.hosts[host].members_at < began;
-    let members = || (0..world.hosts.len()).filter(|member| oracle.members[*member]);
     let missing =
-        members().filter(|member| *member != owner && oracle.reachable_since(owner, *member) + RECOVERY > began);
-    let kept = if missing.count() * 2 > members().count() { lease } else { ALONE };
+        oracle.voters().filter(|member| *member != owner && oracle.reachable_since(owner, *member) + RECOVERY > began);
+    let kept = if missing.count() * 2 > oracle.voters().count() { lease } else { ALONE };
     knew_owner && at + settles < began && world.now < began + kept && between.next().is_some()
 }
 

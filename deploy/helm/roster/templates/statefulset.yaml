@@ -109,6 +109,8 @@ spec:
           value: {{ include "roster.name" . }}-headless
         - name: PEERS
           value: {{ include "roster.peers" . }}
+        - name: MAX_VOTERS
+          value: {{ .Values.maxVoters | default 5 | quote }}
         - name: ROSTER_PEER_SECRET
           valueFrom:
             secretKeyRef:
@@ -143,8 +145,8 @@ spec:
         - name: ROSTER_CA
           value: /etc/roster-certificates/ca.pem
         {{- end }}
-        # The first pods bootstrap the cluster together, and later ones join it. The address of a node is the name of its pod,
-        # which never changes, although the IP address does.
+        # The first pods bootstrap the cluster together, and later ones join it, beyond MAX_VOTERS as non-voters. The address
+        # of a node is the name of its pod, which never changes, although the IP address does.
         command: [/bin/sh, -ec]
         args:
         - |
@@ -155,6 +157,9 @@ spec:
           esac
           if [ -e /etc/roster-certificates/ca.pem ]; then
             set -- --certificates /etc/roster-certificates
+          fi
+          if [ "$with" = --join ] && [ "${POD_NAME##*-}" -ge "$MAX_VOTERS" ]; then
+            set -- "$@" --non-voter
           fi
           exec roster server --config /etc/roster/roster.toml --host 0.0.0.0 --data /var/lib/roster/data \
             --advertise "$own" "$with" "$PEERS" "$@"

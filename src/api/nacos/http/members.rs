@@ -253,14 +253,20 @@ fn lookup(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
 mod tests {
     use roster_cluster::raft::{KnownMember, MemberStatus};
     use roster_engine::membership::Peer;
-    use roster_model::{Incarnation, NodeId};
+    use roster_model::{Incarnation, NodeId, Suffrage};
 
     use super::*;
 
     #[test]
     fn members_are_sorted_and_have_the_states_of_nacos() {
         let this = Incarnation { node: NodeId(1), since: 0 };
-        let cluster = Cluster { this, address: "n2:1".into(), phase: Phase::Loading, peers: Vec::new() };
+        let cluster = Cluster {
+            this,
+            address: "n2:1".into(),
+            phase: Phase::Loading,
+            suffrage: Suffrage::Voter,
+            peers: Vec::new(),
+        };
         let other = |address: &str, state, phase, heard| MemberDetail {
             peer: Peer { state, phase, ..Peer::unheard(address.into()) },
             linked: false,
@@ -297,6 +303,7 @@ mod tests {
             address: format!("n{id}:8848"),
             node: NodeId(id.into()),
             votes: true,
+            suffrage: Suffrage::Voter,
             matched: None,
         };
         let mut member = MemberStatus {

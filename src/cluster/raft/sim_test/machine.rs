@@ -15,7 +15,7 @@ use std::{
 use compact_str::CompactString;
 use parking_lot::Mutex;
 use roster_engine::node::{self, Input, Membership};
-use roster_model::{ClusterVersion, NodeId};
+use roster_model::{ClusterVersion, NodeId, Suffrage};
 use roster_runtime::{Clock, DataDir, Runtime, durable};
 use tempfile::TempDir;
 use tokio::sync::mpsc;
@@ -44,6 +44,7 @@ pub(super) struct Machine {
     pub(super) name: String,
     pub(super) seeds: Vec<CompactString>,
     pub(super) is_initial_member: bool,
+    pub(super) suffrage: Suffrage,
     pub(super) disk: MemoryDisk,
     data: DataDirectory,
     pub(super) lives: u64,
@@ -95,6 +96,7 @@ impl Machine {
             name: format!("n{number}"),
             seeds,
             is_initial_member,
+            suffrage: Suffrage::Voter,
             disk: MemoryDisk::default(),
             data: DataDirectory::new(number as u128 + 1),
             lives: 0,
@@ -152,8 +154,12 @@ fn begin(machine: &mut Machine, seed: u64) -> (Arc<Group>, Arc<Peers>) {
     let settings = peer::PeerSettings { members, offset: OFFSET, ..peer::PeerSettings::default() };
     let peers = Peers::new(runtime.clone(), &settings).expect("are dialled");
     let medium = InMemory { disk: machine.disk.clone(), snapshots: machine.dir().join("snapshots") };
-    let bootstrap =
-        Bootstrap { dir: machine.dir(), seeds: machine.seeds.clone(), is_initial_member: machine.is_initial_member };
+    let bootstrap = Bootstrap {
+        dir: machine.dir(),
+        seeds: machine.seeds.clone(),
+        is_initial_member: machine.is_initial_member,
+        suffrage: machine.suffrage,
+    };
     let calls = Arc::new(SimulatedCalls(peers.clone()));
     let group = Group::with(runtime, peers.clone(), calls, Arc::new(medium), bootstrap, machine.settings(seed));
     let group = group.expect("the directory is usable");

@@ -14,6 +14,7 @@ mod cluster;
 mod faults;
 mod invariants;
 mod machine;
+mod non_voters;
 mod requests;
 mod run;
 mod seeds;
