@@ -1,6 +1,6 @@
 # Common commands. Every change must pass `make verify`.
 
-.PHONY: run verify verify-all test fix book origins-measure bench fuzz sim chaos release audit
+.PHONY: run verify verify-all test fix book origins-measure bench bench-baseline fuzz sim chaos release audit
 
 run: ## start a node on this machine
 	cargo run --release -- server
@@ -28,6 +28,11 @@ origins-measure: ## measure a migration and a link; BASELINE names the binary of
 
 bench: ## compare this server with minimal servers
 	cargo bench --features load --bench floor
+
+bench-baseline: ## build an older Roster, and compare the cost of requests, pushes and a fleet with it
+	benches/baseline/build
+	cargo bench --features load --bench floor -- --baseline target/baseline/roster \
+		--only register --only first --only HTTP --only query --only push --only fleet
 
 FUZZ_SECONDS ?= 60
 fuzz: ## fuzz each target for FUZZ_SECONDS; needs cargo-fuzz

@@ -38,9 +38,9 @@ struct Options {
     /// Rounds for each operation
     #[arg(long, default_value_t = 5)]
     rounds: usize,
-    /// Only the rows whose name begins with this text
+    /// Only the rows whose name begins with this text. May be given several times
     #[arg(long)]
-    only: Option<String>,
+    only: Vec<String>,
     /// Duration of each measurement, in seconds
     #[arg(long, default_value_t = 2)]
     seconds: u64,
@@ -79,24 +79,59 @@ const CPU_ROWS: [(&str, &[&str], f64); 7] = [
     ("HTTP beat in full", &["beat", "--full"], HTTP_TARGET),
 ];
 
-/// Name, unit, workload, figure, and the target for the ratio to commit 1f4603a.
-const BASELINE_ROWS: [(&str, &str, &str, &str, Option<f64>); 5] = [
-    ("register", "server CPU µs", "register --duration 2s", "/server_cpu_us_per_op", Some(0.7)),
-    ("query of 10", "server CPU µs", "query --duration 2s", "/server_cpu_us_per_op", Some(0.75)),
-    (PUSH, "server CPU µs per push", "push --rounds 10", "/server_cpu_us_per_op", None),
+const NEW_SERVICE: &str = "first registration of a service";
+/// It keeps all services until it ends, so it has a count instead of a duration.
+const NEW_SERVICE_WORKLOAD: &str = "register --new-services --connections 100 --in-flight 1 --count 20000";
+const CPU: &str = "/server_cpu_us_per_op";
+
+/// Name, unit, workload, figure, and the target for the ratio to the build of `benches/baseline/build`.
+const BASELINE_ROWS: [(&str, &str, &str, &str, Option<f64>); 10] = [
+    ("register", "server CPU µs", "register --duration 2s", CPU, Some(1.0)),
+    (NEW_SERVICE, "server CPU µs", NEW_SERVICE_WORKLOAD, CPU, Some(0.75)),
+    ("HTTP register", "server CPU µs", "http-register --duration 2s", CPU, Some(0.6)),
+    ("query of 10", "server CPU µs", "query --duration 2s", CPU, Some(1.0)),
+    ("query of 10, no gzip", "server CPU µs", "query --duration 2s --no-gzip", CPU, Some(1.0)),
+    (PUSH, "median µs from request to callback", "push --rounds 20 --pause 150ms", "/from_request_p50_us", Some(1.0)),
+    (PUSH, "server CPU µs per push", "push --rounds 20 --pause 150ms", CPU, Some(1.0)),
+    ("push to 100, no gzip", "server CPU µs per push", "push --rounds 20 --pause 150ms --no-gzip", CPU, Some(1.0)),
     (
         "large: 2,000 instances to 20",
         "server CPU µs per push",
         "push --instances 2000 --subscribers 20 --rounds 5 --pause 1100ms",
-        "/server_cpu_us_per_op",
-        Some(0.5),
+        CPU,
+        Some(1.0),
     ),
     (
         "large: 3,000 instances, 110 filters",
         "µs of the slowest other registration",
         "push --instances 3000 --subscribers 110 --filters --rounds 3 --pause 1500ms",
         "/slowest_other_registration_p50_us",
-        Some(0.04),
+        None,
+    ),
+];
+
+/// A figure of `roster bench fleet`: its description, its name in the report, and the target for the ratio.
+type FleetFigure = (&'static str, &'static str, f64);
+
+/// The name and the arguments of each run of the fleet, with its figures.
+const FLEETS: [(&str, &str, &[FleetFigure]); 2] = [
+    (
+        "fleet",
+        "fleet --rest 1s --leases 0s",
+        &[
+            ("rolling update: bytes per list", "/rolling_update_wire_bytes_per_list", 1.0 / 7.0),
+            ("rolling update: server CPU µs per list", "/rolling_update_server_cpu_per_list_us", 0.5),
+            ("cold start: server CPU s", "/cold_start_server_cpu_seconds", 0.6),
+            ("s under the lock", "/lock_seconds", 0.5),
+        ],
+    ),
+    (
+        "fleet, no gzip",
+        "fleet --rest 1s --leases 0s --no-gzip",
+        &[
+            ("rolling update: server CPU µs per list", "/rolling_update_server_cpu_per_list_us", 1.0),
+            ("cold start: server CPU s", "/cold_start_server_cpu_seconds", 1.0),
+        ],
     ),
 ];
 
@@ -120,6 +155,9 @@ fn main() -> Result<()> {
             rows.push(cpu_time(row, [&bare, &roster], &options, workload)?);
         }
     }
+    if options.measures(NEW_SERVICE) {
+        rows.push(new_services(&options)?);
+    }
     if options.measures(LOGIN) {
         rows.push(permissions(&options)?);
     }
@@ -135,7 +173,7 @@ fn main() -> Result<()> {
 
 impl Options {
     fn measures(&self, row: &str) -> bool {
-        self.only.as_ref().is_none_or(|only| row.starts_with(only))
+        self.only.is_empty() || self.only.iter().any(|only| row.starts_with(only))
     }
 }
 
@@ -151,10 +189,21 @@ fn compare(baseline: &Path, options: &Options, rows: &mut Vec<Row>) -> Result<()
         }
         rows.push(row);
     }
+    for (name, workload, figures) in FLEETS.into_iter().filter(|(name, ..)| options.measures(name)) {
+        eprintln!("{name}");
+        let mut command = bench_command(options, workload);
+        command.arg("--against").arg(baseline);
+        let runs = serde_json::from_value(runs_of(command)?).context("the fleet has no run for each build")?;
+        for &(unit, figure, target) in figures {
+            let mut row = Row::new(name, unit, Some(target));
+            row.note(&runs, figure)?;
+            rows.push(row);
+        }
+    }
     for (measure, figures) in cluster::MEASUREMENTS.into_iter().filter(|(_, figures)| options.measures(figures[0].0)) {
         eprintln!("{}", figures[0].0);
         let pairs = measure(baseline, options)?.into_iter().zip(measure(&options.roster, options)?);
-        let row = |(&(name, unit, target), (old, new))| Row { pairs: vec![[old, new]], ..Row::new(name, unit, target) };
+        let row = |(&(name, unit), (old, new))| Row { pairs: vec![[old, new]], ..Row::new(name, unit, None) };
         rows.extend(figures.iter().zip(pairs).map(row));
     }
     Ok(())
@@ -165,7 +214,18 @@ fn cpu_time(mut row: Row, servers: [&Server; 2], options: &Options, workload: &[
     let seconds = format!("{}s", options.seconds);
     for round in 1..=options.rounds {
         eprintln!("{}: round {round} of {}", row.name, options.rounds);
-        row.add(servers, options, &[workload, &["--duration", &seconds][..]].concat(), "/server_cpu_us_per_op")?;
+        row.add(servers, options, &[workload, &["--duration", &seconds][..]].concat(), CPU)?;
+    }
+    Ok(row)
+}
+
+/// Measures first registrations, which create their services.
+fn new_services(options: &Options) -> Result<Row> {
+    let mut row = Row::new(NEW_SERVICE, "server CPU µs per operation", Some(REGISTER_TARGET));
+    let (bare, roster) = (Server::bare()?, Server::roster(&options.roster, None)?);
+    for round in 1..=options.rounds {
+        eprintln!("{NEW_SERVICE}: round {round} of {}", options.rounds);
+        row.add([&bare, &roster], options, &Vec::from_iter(NEW_SERVICE_WORKLOAD.split(' ')), CPU)?;
     }
     Ok(row)
 }
@@ -199,7 +259,7 @@ fn pushes(options: &Options) -> Result<[Row; 2]> {
     for round in 1..=options.rounds {
         eprintln!("push to 100: round {round} of {}", options.rounds);
         let runs = both(round, [&bare, &roster], options, &["push", "--rounds", "20"])?;
-        cost.note(&runs, "/server_cpu_us_per_op")?;
+        cost.note(&runs, CPU)?;
         delay.note(&runs, "/latency_us/p99")?;
     }
     Ok([cost, delay])
@@ -245,7 +305,7 @@ impl Row {
             format!("{:.1}", side(0)),
             format!("{:.1}", side(1)),
             format!("{ratio:.2}"),
-            self.target.map_or_else(String::new, |target| format!("<= {target}")),
+            self.target.map_or_else(String::new, |target| format!("<= {target:.2}")),
             self.target.map_or("", |target| if ratio <= target { "met" } else { "missed" }).to_owned(),
             bytes(0),
             bytes(1),
@@ -271,13 +331,25 @@ fn bench(server: &Server, options: &Options, workload: &[&str]) -> Result<Value>
 
 /// Runs `roster bench` with arguments that are separated by spaces. Returns its first run.
 fn run_bench(options: &Options, arguments: &str, login: Option<(&str, &str)>) -> Result<Value> {
+    let mut command = bench_command(options, arguments);
+    command.envs(login);
+    Ok(runs_of(command)?[0].take())
+}
+
+/// The command `roster bench` with arguments that are separated by spaces.
+fn bench_command(options: &Options, arguments: &str) -> Command {
     let mut command = Command::new(&options.roster);
-    command.args(["bench", "--json"]).args(arguments.split(' ')).envs(login);
+    command.args(["bench", "--json"]).args(arguments.split(' '));
+    command
+}
+
+/// Runs a command of `roster bench`, and returns the runs of its report. Fails if any of them had a failure.
+fn runs_of(mut command: Command) -> Result<Value> {
     let output = command.output().context("running roster bench")?;
     let [text, errors] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
-    ensure!(output.status.success(), "roster bench {arguments}: {text}\n{errors}");
-    let report: Value = serde_json::from_slice(&output.stdout).context("the report of roster bench")?;
-    Ok(report["runs"][0].clone())
+    ensure!(output.status.success(), "{:?}: {text}\n{errors}", command.get_args());
+    let mut report: Value = serde_json::from_slice(&output.stdout).context("the report of roster bench")?;
+    Ok(report["runs"].take())
 }
 
 fn median(mut values: Vec<f64>) -> f64 {

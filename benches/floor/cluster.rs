@@ -13,20 +13,14 @@ use crate::{Options, run_bench};
 /// The figures of one build.
 pub type Measurement = fn(&Path, &Options) -> Result<Vec<f64>>;
 
-/// The name, the unit, and the target for the ratio.
-pub type Figure = (&'static str, &'static str, Option<f64>);
+/// The name and the unit.
+pub type Figure = (&'static str, &'static str);
 
 /// Each measurement with its figures.
 pub const MEASUREMENTS: [(Measurement, &[Figure]); 3] = [
-    (writes, &[("persistent write, 64 clients", "CPU µs of all nodes", Some(0.5))]),
-    (
-        replicas,
-        &[("memory: 200,000 replicas", "bytes per instance", None), ("memory: 2 min after they left", "× idle", None)],
-    ),
-    (
-        restart,
-        &[("restart: 96,000 persistent", "MiB of memory", Some(0.5)), ("restart: their data", "MB of disk", Some(0.5))],
-    ),
+    (writes, &[("persistent write, 64 clients", "CPU µs of all nodes")]),
+    (replicas, &[("memory: 200,000 replicas", "bytes per instance"), ("memory: 2 min after they left", "× idle")]),
+    (restart, &[("restart: 96,000 persistent", "MiB of memory"), ("restart: their data", "MB of disk")]),
 ];
 
 const NODES: usize = 3;

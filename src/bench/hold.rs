@@ -11,7 +11,6 @@ use roster_process::{ProcessStats, ResourceMeter, ResourceUsage};
 use tokio::time;
 
 use super::{
-    http::{HttpCaller, message},
     report::{Latencies, RunResult, latencies, per, record},
     session::BenchSession,
 };
@@ -77,19 +76,11 @@ pub async fn run(session: &BenchSession, args: &HoldWorkload) -> Result<RunResul
         run.figure("idle_cpu_us_per_second", per_second);
         run.figure("idle_cpu_us_per_connection_second", per_second / args.connections as f64);
     }
-    run.maybe("longest_lock_hold_us", longest_lock_hold(session).await);
+    let longest_hold = session.metric(0, "roster_lock_hold_seconds_max").await;
+    run.maybe("longest_lock_hold_us", longest_hold.map(|seconds| (seconds * 1e6) as u64));
     // Keep the connections open until here, because they are what is measured.
     drop(clients);
     Ok(run)
-}
-
-/// The longest time in microseconds that the server held its registry lock since it started. None if it has no such
-/// metric.
-async fn longest_lock_hold(session: &BenchSession) -> Option<u64> {
-    let page = HttpCaller::new(session, 0).call(message::metrics()).await.ok()?;
-    let page = String::from_utf8_lossy(&page);
-    let seconds = page.lines().find_map(|line| line.strip_prefix("roster_lock_hold_seconds_max "))?;
-    Some((seconds.parse::<f64>().ok()? * 1e6) as u64)
 }
 
 /// Resident memory in bytes after each phase.

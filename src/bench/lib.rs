@@ -57,6 +57,9 @@ enum BenchCommand {
     Measure(Workload),
     /// Overload a temporary cluster in several ways, and check that only the caller who causes it is slowed
     Overload(overload::OverloadWorkload),
+    /// Run some clients of a fleet. `roster bench fleet` starts this command
+    #[command(hide = true)]
+    FleetGenerator,
 }
 
 #[derive(clap::Args)]
@@ -76,6 +79,9 @@ struct CommonBenchArgs {
     /// Longest wait for a connection or a response
     #[arg(long, global = true, default_value = "10s", value_parser = humantime::parse_duration)]
     timeout: Duration,
+    /// Do not announce gzip, like the Go and Rust SDKs. By default gRPC clients announce it, like the Java and Python SDKs
+    #[arg(long, global = true)]
+    no_gzip: bool,
     /// Print one JSON object instead of a table
     #[arg(long, global = true)]
     json: bool,
@@ -83,7 +89,7 @@ struct CommonBenchArgs {
 
 #[derive(clap::Subcommand)]
 enum Workload {
-    /// Register changed instances over gRPC, as fast as the server answers
+    /// Register new services or changed instances over gRPC, as fast as the server answers
     Register(register::RegisterWorkload),
     /// Query one service over gRPC, as fast as the server answers
     Query(query::QueryWorkload),
@@ -157,6 +163,7 @@ async fn execute(mut args: BenchArgs) -> Result<ExitCode> {
     let workload = match args.command {
         BenchCommand::Measure(workload) => workload,
         BenchCommand::Overload(scenario) => return overload::run(&scenario, args.common.json).await,
+        BenchCommand::FleetGenerator => return fleet::generator::serve(&args.common.targets()?[0]).await,
     };
     let own = match &workload {
         Workload::Persist(persist) if args.common.servers.is_empty() => {
@@ -198,11 +205,14 @@ impl CommonBenchArgs {
             pids == 0 || pids == servers,
             "there are {servers} servers but {pids} --server-pid. Give one for each server, or none"
         );
+        let target = |servers, pids| {
+            Ok::<_, anyhow::Error>(BenchTarget::parse(servers, pids, self.timeout)?.accepting_gzip(!self.no_gzip))
+        };
         if !self.servers.is_empty() {
-            return Ok(vec![BenchTarget::parse(&self.servers, self.server_pid.clone(), self.timeout)?]);
+            return Ok(vec![target(&self.servers, self.server_pid.clone())?]);
         }
         let pids = self.server_pid.iter().map(|pid| vec![*pid]).chain(std::iter::repeat(Vec::new()));
         let each = self.server.chunks(1).zip(pids);
-        each.map(|(server, pids)| BenchTarget::parse(server, pids, self.timeout)).collect()
+        each.map(|(server, pids)| target(server, pids)).collect()
     }
 }

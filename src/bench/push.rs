@@ -94,6 +94,7 @@ pub(crate) async fn run(session: &BenchSession, args: &PushWorkload, placing: Su
     let mut run = session.result(counts.pushes, &usage).with_latencies(&times.from_reply);
     run.count("pushes_expected", expected);
     run.figure("push_bytes", per(counts.push_bytes as f64, counts.pushes as f64));
+    run.figure("wire_bytes_per_push", per(counts.wire_bytes as f64, counts.pushes as f64));
     run.percentiles("from_request", &times.from_request);
     run.percentiles("last_subscriber", &times.last);
     run.percentiles("slowest_other_registration", &times.bystander);

@@ -1,5 +1,7 @@
-//! `roster bench register`: registers instances over gRPC again and again. The metadata changes each time, so the
-//! server always has something to do.
+//! `roster bench register`: registers instances over gRPC again and again.
+//!
+//! By default the same few instances get new metadata each time, which is the cheapest real change. With
+//! `--new-services` each call is the first registration of a service, as in the cold start of a fleet.
 
 use std::sync::Arc;
 
@@ -19,6 +21,9 @@ pub struct RegisterWorkload {
     /// Number of services that the registrations are spread over [default: --in-flight, which is the smallest possible]
     #[arg(long)]
     services: Option<usize>,
+    /// Register a new service with each call. They all stay until the end, so limit the run with --count
+    #[arg(long, conflicts_with = "services", requires = "count")]
+    new_services: bool,
 }
 
 /// Measures gRPC registrations in a closed loop, with `--in-flight` workers on each connection.
@@ -33,8 +38,10 @@ pub async fn run(session: &BenchSession, args: &RegisterWorkload) -> Result<RunR
     for (number, client) in clients.into_iter().enumerate() {
         let client = Arc::new(client);
         for slot in 0..in_flight {
-            let service = session.service((number * in_flight + slot) % services);
-            workers.push(GrpcRegisterWorker { client: Arc::clone(&client), service, number, version: 0 });
+            let worker = number * in_flight + slot;
+            let service = session.service(if args.new_services { worker } else { worker % services });
+            let client = Arc::clone(&client);
+            workers.push(GrpcRegisterWorker { client, service, new_services: args.new_services, number, version: 0 });
         }
     }
     closed_loop::measure(session, &args.load.length, workers).await
@@ -43,16 +50,21 @@ pub async fn run(session: &BenchSession, args: &RegisterWorkload) -> Result<RunR
 struct GrpcRegisterWorker {
     client: Arc<NacosClient>,
     service: String,
+    /// Whether each call has a service of its own, whose name begins with `service`.
+    new_services: bool,
     number: usize,
     version: u64,
 }
 
 impl LoopWorker for GrpcRegisterWorker {
-    /// Registers this worker's instance again with a new version in its metadata, so that each call is a real change.
+    /// Registers this worker's instance with a new version in its metadata, or for a new service, so that each call is a real change.
     async fn step(&mut self) -> Result<(), CallError> {
         self.version += 1;
         // All versions have seven digits, so that all requests have the same size.
         let instance = ClientInstance::new(self.number, 8080, 1_000_000 + self.version);
+        if self.new_services {
+            return self.client.register(&format!("{}-{:07}", self.service, self.version), &instance).await;
+        }
         self.client.register(&self.service, &instance).await
     }
 }

@@ -133,6 +133,14 @@ impl RunResult {
         run
     }
 
+    /// Adds the failures of another process: its failed calls, wrong answers and losses, and their first texts.
+    pub(crate) fn add_failures(&mut self, (errors, wrong, lost): (u64, u64, u64), notes: &[String]) {
+        self.errors += errors;
+        self.wrong += wrong;
+        self.lost += lost;
+        self.notes.extend_from_slice(notes);
+    }
+
     /// Adds the operations per second.
     pub(crate) fn with_rate(mut self) -> Self {
         self.ops_per_second = Some(rounded(per(self.ops as f64, self.seconds)));

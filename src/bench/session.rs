@@ -58,6 +58,20 @@ impl BenchTarget {
         Ok(Self { name: names.join(","), nodes, context: ContextPath::default(), timeout, pids })
     }
 
+    /// Sets whether gRPC clients announce that they can decode gzip. They do by default.
+    pub(crate) fn accepting_gzip(mut self, accepts: bool) -> Self {
+        for node in &mut self.nodes {
+            node.address.accepts_gzip = accepts;
+        }
+        self
+    }
+
+    /// A target with the same settings for the nodes of a temporary cluster.
+    pub(crate) fn moved_to(&self, cluster: &TemporaryCluster) -> Result<Self> {
+        let accepts_gzip = self.node(0).address.accepts_gzip;
+        Ok(Self::parse(&cluster.addresses(), cluster.pids(), self.timeout)?.accepting_gzip(accepts_gzip))
+    }
+
     /// The number of nodes.
     pub fn size(&self) -> usize {
         self.nodes.len()
@@ -83,7 +97,8 @@ impl BenchNode {
             bail!("--server {server}: the main port must be lower, because the gRPC port is {GRPC_OFFSET} above it");
         };
         ensure!(!host.is_empty(), "--server {server}: the host is missing");
-        let address = ServerEndpoint { uri: format!("http://{host}:{grpc_port}"), timeout, token: None };
+        let address =
+            ServerEndpoint { uri: format!("http://{host}:{grpc_port}"), timeout, token: None, accepts_gzip: true };
         Ok(Self { name: format!("{host}:{port}"), address })
     }
 }
@@ -119,7 +134,7 @@ impl BenchSession {
     /// Creates a session for another run against the temporary `node`, and waits until that node accepts a client.
     /// Returns the session, which stops the node when it is dropped, and the client. Fails after `START`.
     pub(crate) async fn with_node(&self, run: usize, node: TemporaryCluster) -> Result<(Self, NacosClient)> {
-        let target = BenchTarget::parse(&node.addresses(), node.pids(), self.target.timeout)?;
+        let target = self.target.moved_to(&node)?;
         let session = Self { target, _node: Some(node), ..self.again(run) };
         session.phase("starting", 0);
         let until = time::Instant::now() + START;
@@ -154,6 +169,13 @@ impl BenchSession {
     /// The names of the first `count` services.
     pub(crate) fn services(&self, count: usize) -> Arc<Vec<String>> {
         Arc::new((0..count).map(|number| self.service(number)).collect())
+    }
+
+    /// The value of a metric without labels at a node. `None` if the node does not answer, or has no such metric.
+    pub(crate) async fn metric(&self, node: usize, name: &str) -> Option<f64> {
+        let page = HttpCaller::new(self, node).call(message::metrics()).await.ok()?;
+        let page = String::from_utf8_lossy(&page);
+        page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok())
     }
 
     /// Starts to measure the time, and the CPU and memory of the servers.

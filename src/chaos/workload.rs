@@ -76,7 +76,12 @@ impl ChaosWorkload {
         let address = |main: &String| -> Result<ServerEndpoint> {
             let (host, port) = main.rsplit_once(':').context("host:port")?;
             let grpc = port.parse::<u16>()? + roster_model::GRPC_OFFSET;
-            Ok(ServerEndpoint { uri: format!("http://{host}:{grpc}"), timeout: CALL_TIMEOUT, token: None })
+            Ok(ServerEndpoint {
+                uri: format!("http://{host}:{grpc}"),
+                timeout: CALL_TIMEOUT,
+                token: None,
+                accepts_gzip: true,
+            })
         };
         let mains: Vec<String> = nodes.all.iter().map(|node| node.main.clone()).collect();
         let servers = Arc::new(mains.iter().map(address).collect::<Result<Vec<_>>>()?);

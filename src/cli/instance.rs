@@ -84,7 +84,7 @@ pub(super) struct RegisterArgs {
     /// A metadata entry. Repeat the option for more entries.
     #[arg(long, value_name = "KEY=VALUE", value_parser = label)]
     metadata: Vec<(String, String)>,
-    /// Register a persistent instance: a majority of the nodes must store it, and it is probed by TCP.
+    /// Register a persistent instance: a majority of the voters must store it, and it is probed by TCP.
     #[arg(long)]
     persistent: bool,
     #[command(flatten)]

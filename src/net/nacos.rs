@@ -19,7 +19,7 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Status, transport::Channel};
+use tonic::{Status, codec::CompressionEncoding, transport::Channel};
 
 use crate::grpc::{bi_request_stream_client::BiRequestStreamClient, request_client::RequestClient};
 
@@ -102,6 +102,8 @@ pub struct NacosChannel {
     pub timeout: Duration,
     /// The longest message that the client accepts, in bytes.
     pub max_message_bytes: usize,
+    /// Whether its calls announce that it can decode gzip, as those of the Java and Python SDKs do.
+    pub accepts_gzip: bool,
 }
 
 /// The parameters of a handshake.
@@ -197,6 +199,9 @@ impl NacosChannel {
             request.metadata.get_or_insert_default().headers.insert("accessToken".to_owned(), token);
         }
         let mut grpc = RequestClient::new(self.channel.clone()).max_decoding_message_size(self.max_message_bytes);
+        if self.accepts_gzip {
+            grpc = grpc.accept_compressed(CompressionEncoding::Gzip);
+        }
         let response = timeout(self.timeout, grpc.request(request)).await;
         Ok(open(response.map_err(|_| NacosClientError::Timeout(self.timeout))??.into_inner()))
     }
@@ -222,6 +227,9 @@ impl NacosChannel {
         send("ConnectionSetupRequest", setup).await?;
 
         let mut grpc = BiRequestStreamClient::new(self.channel).max_decoding_message_size(self.max_message_bytes);
+        if self.accepts_gzip {
+            grpc = grpc.accept_compressed(CompressionEncoding::Gzip);
+        }
         // Nacos sends the response headers only with its first push, so this may wait for ever. Health checks notice if
         // it is gone.
         let mut incoming = grpc.request_bi_stream(ReceiverStream::new(outgoing)).await?.into_inner();

@@ -16,7 +16,7 @@ use tokio::{
 
 use crate::Runtime;
 
-/// A service with no more instances is encoded in less than a millisecond.
+/// A service with no more instances is encoded and compressed in about a millisecond.
 const SMALL_SERVICE_INSTANCES: usize = 256;
 
 impl Runtime {
@@ -45,7 +45,7 @@ impl Encoder {
     /// Encodes a small list at once, and queues a large list for the blocking thread. In both cases `results` later
     /// returns the encoding.
     pub(super) fn add(&mut self, now: Tick, task: EncodeTask) {
-        if task.instances() <= SMALL_SERVICE_INSTANCES {
+        if task.cost() <= SMALL_SERVICE_INSTANCES {
             self.results.push(self.reader.encode(now, task));
         } else {
             self.waiting.push_back((now, task));

@@ -52,13 +52,12 @@ pub use fair_share::{FairQueue, KeyedLock, Party, Quota, Share, Turn};
 pub use log::{Log, LogError};
 pub use memory::release_memory;
 pub use node_id::{NodeIdFileError, random_bits};
-use parking_lot::Mutex;
 use roster_engine::{
     membership::Cluster,
     node::{Input, MemberDetail, Membership, Node, NodeError, NodeSettings, Output, Reader, Reply, Stats},
     registry::TraceEntry,
 };
-use roster_model::{Millis, SteadyTime, Tick, limits};
+use roster_model::{Millis, Now, SteadyTime, Tick, limits};
 pub use source_limit::{FairLimit, LogLimit, Source};
 pub use task::propagate_panic;
 use tokio::sync::{Notify, watch};
@@ -83,8 +82,6 @@ pub struct Runtime {
     /// The tick at which the dispatcher last polled the engine.
     polled: AtomicU64,
     reader: Arc<Reader>,
-    /// A copy of the engine's statistics after its last input or poll, for reading without the node's lock.
-    stats: Mutex<Stats>,
     /// The members as this node sees them.
     cluster: watch::Sender<Arc<Cluster>>,
     /// Wakes the dispatcher when an input has made something due earlier than the dispatcher planned to poll.
@@ -117,7 +114,6 @@ impl Runtime {
         let node = Node::new(settings, membership, clock.now(), stored);
         let runtime = Arc::new(Self {
             reader: node.reader().clone(),
-            stats: Mutex::new(node.stats()),
             cluster: watch::Sender::new(node.cluster().clone()),
             locked: NodeLock::new(node),
             admission: Arc::default(),
@@ -143,13 +139,13 @@ impl Runtime {
     /// Passes one input to the engine and returns its reply. Blocks the thread until it has the node's lock. Pushes and
     /// other outputs are sent later, by [`Runtime::dispatch`].
     pub fn handle(&self, input: Input) -> Result<Reply, NodeError> {
-        self.handle_locked(self.locked.lock(&self.clock), input)
+        self.with_node(|node, now| node.handle(now, input))
     }
 
     /// Passes one input to the engine and returns its reply. Unlike [`Runtime::handle`], it lets another thread wait if
     /// the node's lock is taken. This is for threads that must not block, such as that of Raft.
     pub async fn handle_without_blocking(self: &Arc<Self>, input: Input) -> Result<Reply, NodeError> {
-        self.when_unlocked(|runtime, locked| runtime.handle_locked(locked, input)).await
+        self.when_unlocked(|runtime, locked| runtime.run_locked(locked, |node, now| node.handle(now, input))).await
     }
 
     /// Runs `work` under the node's lock and returns its result, without making this thread wait for the lock. If the
@@ -169,10 +165,15 @@ impl Runtime {
         }
     }
 
-    /// Passes an input to the engine and releases the lock. Wakes the dispatcher if the engine now has work that is due
-    /// before the dispatcher would wake by itself.
-    fn handle_locked(&self, mut locked: NodeGuard<'_>, input: Input) -> Result<Reply, NodeError> {
-        let reply = locked.node.handle(self.clock.now(), input);
+    /// Takes the node's lock and calls `work` with the engine and the current time, so that it can pass several inputs.
+    fn with_node<T>(&self, work: impl FnOnce(&mut Node, Now) -> T) -> T {
+        self.run_locked(self.locked.lock(&self.clock), work)
+    }
+
+    /// Lets `work` pass inputs to the engine, and releases the lock. Wakes the dispatcher if the engine now has work that
+    /// is due before the dispatcher would wake by itself.
+    fn run_locked<T>(&self, mut locked: NodeGuard<'_>, work: impl FnOnce(&mut Node, Now) -> T) -> T {
+        let reply = work(&mut locked.node, self.clock.now());
         self.publish(&locked.node);
         let deadline = locked.node.next_deadline();
         let wake = deadline.is_some_and(|at| locked.next_poll.is_none_or(|next_poll| at < next_poll));
@@ -230,10 +231,9 @@ impl Runtime {
         self.cluster.subscribe()
     }
 
-    /// Refreshes the statistics and the member list that are read without the lock, and wakes the tasks that wait for
+    /// Refreshes the member list that is read without the lock, and wakes the tasks that wait for
     /// ended overrides or for trace entries.
     fn publish(&self, node: &Node) {
-        *self.stats.lock() = node.stats();
         if !Arc::ptr_eq(&self.cluster.borrow(), node.cluster()) {
             self.cluster.send_replace(node.cluster().clone());
         }
@@ -258,11 +258,10 @@ impl Runtime {
         locked.node.take_trace(entries)
     }
 
-    /// The engine's statistics after its last input or poll, and the longest time that the node's lock was held. Reads
-    /// a copy, so it does not wait for that lock.
+    /// The engine's statistics, and for how long the node's lock was held. Takes that lock.
     pub fn stats(&self) -> Stats {
-        let longest_hold = self.locked.longest_hold();
-        Stats { longest_hold, ..*self.stats.lock() }
+        let stats = self.locked.lock(&self.clock).node.stats();
+        Stats { longest_hold: self.locked.longest_hold(), total_hold: self.locked.total_hold(), ..stats }
     }
 
     /// The dispatcher: polls the engine whenever something is due, and calls `deliver` for each output, until
@@ -300,8 +299,9 @@ impl Runtime {
     /// `None` if nothing is scheduled.
     fn poll(&self, encoded: impl Iterator<Item = Input>, outputs: &mut Vec<Output>) -> Option<Tick> {
         let mut locked = self.locked.lock(&self.clock);
+        let now = self.clock.now();
         for input in encoded {
-            let reply = locked.node.handle(self.clock.now(), input);
+            let reply = locked.node.handle(now, input);
             debug_assert!(reply.is_ok(), "the node never refuses `Input::Encoded`");
         }
         locked.node.poll(self.clock.now(), outputs);
@@ -429,9 +429,10 @@ mod tests {
         let runtime = start(&data);
         let longest = runtime.stats().longest_hold;
         let lock = runtime.locked.lock(&runtime.clock);
-        let end = runtime.clock.elapsed() + Duration::from_micros(longest + 1);
+        let end = runtime.clock.elapsed() + longest + Duration::from_micros(1);
         while runtime.clock.elapsed() < end {}
         drop(lock);
-        assert!(runtime.stats().longest_hold > longest);
+        let stats = runtime.stats();
+        assert!(stats.longest_hold > longest && stats.total_hold > stats.longest_hold);
     }
 }

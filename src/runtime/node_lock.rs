@@ -13,10 +13,17 @@ use roster_model::Tick;
 
 use crate::Clock;
 
-/// The mutex around the engine. It also records the longest time for which it was held.
+/// The mutex around the engine. It also records for how long it was held.
 pub(super) struct NodeLock {
     locked: Mutex<LockedNode>,
-    longest_hold: AtomicU64,
+    holds: HoldTimes,
+}
+
+/// How long the lock was held since the start, in nanoseconds.
+#[derive(Default)]
+struct HoldTimes {
+    longest: AtomicU64,
+    total: AtomicU64,
 }
 
 pub(super) struct LockedNode {
@@ -27,7 +34,7 @@ pub(super) struct LockedNode {
 
 impl NodeLock {
     pub(super) fn new(node: Node) -> Self {
-        Self { locked: Mutex::new(LockedNode { node, next_poll: None }), longest_hold: AtomicU64::new(0) }
+        Self { locked: Mutex::new(LockedNode { node, next_poll: None }), holds: HoldTimes::default() }
     }
 
     /// Blocks until this thread has the lock. `clock` measures how long the lock is then held.
@@ -44,12 +51,17 @@ impl NodeLock {
     fn monitor<'a>(&'a self, guard: MutexGuard<'a, LockedNode>, clock: &'a Clock) -> NodeGuard<'a> {
         let since = clock.elapsed();
         let outer_panic = std::thread::panicking();
-        NodeGuard { monitor: Monitor { longest: &self.longest_hold, clock, since, outer_panic }, guard }
+        NodeGuard { monitor: Monitor { holds: &self.holds, clock, since, outer_panic }, guard }
     }
 
-    /// The longest time that the lock was held, in microseconds.
-    pub(super) fn longest_hold(&self) -> u64 {
-        self.longest_hold.load(Ordering::Relaxed)
+    /// The longest time that the lock was held.
+    pub(super) fn longest_hold(&self) -> Duration {
+        Duration::from_nanos(self.holds.longest.load(Ordering::Relaxed))
+    }
+
+    /// The sum of all times that the lock was held.
+    pub(super) fn total_hold(&self) -> Duration {
+        Duration::from_nanos(self.holds.total.load(Ordering::Relaxed))
     }
 }
 
@@ -88,7 +100,7 @@ impl DerefMut for NodeGuard<'_> {
 /// If it is dropped by a panic that started under the lock, it ends the process. A panic elsewhere also closes
 /// connections, which takes the lock, and does not end the process.
 struct Monitor<'a> {
-    longest: &'a AtomicU64,
+    holds: &'a HoldTimes,
     clock: &'a Clock,
     since: Duration,
     outer_panic: bool,
@@ -96,7 +108,9 @@ struct Monitor<'a> {
 
 impl Drop for Monitor<'_> {
     fn drop(&mut self) {
-        self.longest.fetch_max((self.clock.elapsed() - self.since).as_micros() as u64, Ordering::Relaxed);
+        let held = (self.clock.elapsed() - self.since).as_nanos() as u64;
+        self.holds.longest.fetch_max(held, Ordering::Relaxed);
+        self.holds.total.fetch_add(held, Ordering::Relaxed);
         if std::thread::panicking() && !self.outer_panic {
             tracing::error!("a panic left the node in a broken state; ending the process");
             std::process::abort();

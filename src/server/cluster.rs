@@ -77,6 +77,12 @@ pub(super) fn restore(runtime: &Runtime, data: &DataDir) {
     }
 }
 
+/// Tells the engine whether the node connects to the other members. It does not finish loading before that.
+pub(super) fn set_dialing(runtime: &Runtime, is_dialing: bool) {
+    let told = runtime.handle(Input::Dialing(is_dialing));
+    debug_assert!(told.is_ok(), "the node never refuses `Input::Dialing`");
+}
+
 /// Determines how this node finds its Raft group: the addresses to contact, and whether the node may help to create a
 /// new group or must join an existing one. If the last run has found the data rolled back, this sets that data aside,
 /// and the node joins its former members as a new member.

@@ -219,7 +219,7 @@ impl Server {
         restore(&runtime, &data);
         let (peers, node_certificate) = cluster::peers(settings, &runtime, place.peers.clone())?;
         let group = Group::new(runtime.clone(), peers.clone(), bootstrap, settings.raft.clone())?;
-        let connections = Connections::new(runtime.clone(), settings.connection);
+        let connections = Connections::new(runtime.clone(), metrics.clone(), settings.connection);
         let (tls, certificate) = ClientTls::load(settings, &runtime, &place.address)?.unzip();
         let stop = CancellationToken::new();
         let udp = UdpPusher::open(settings.host, runtime.clone(), metrics.clone())
@@ -244,7 +244,9 @@ impl Server {
         let left = deliver.left.clone();
         let mut tasks = JoinSet::new();
         let dns = start_dns(&mut tasks, &stop, settings, &runtime)?;
+        cluster::set_dialing(&runtime, false);
         tasks.spawn(deliver.run(ended.clone()));
+        tasks.spawn(until(ended.clone(), connections.clone().pass_acks()));
         tasks.spawn(until(ended.clone(), runtime.clone().monitor_saturation()));
         tasks.spawn(until(ended.clone(), notify_watchdog(runtime.clone())));
         tasks.spawn(until(stop.clone(), udp.clone().send()));
@@ -273,6 +275,7 @@ impl Server {
             return Err(StartError::Removed(settings.data.clone()));
         }
         // Only now does the node know all members. With those from its settings, it could finish loading without the others.
+        cluster::set_dialing(connections.runtime(), true);
         tasks.spawn(until(ended.clone(), peers.dial()));
         let dns = open_ports(&mut tasks, &stop, listeners, &app, tls.as_ref(), dns);
         let grace = settings.shutdown_grace;

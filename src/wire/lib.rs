@@ -12,6 +12,7 @@
 //! - Nacos gRPC payloads: `request.rs`, `response.rs`, `push.rs`, `config.rs`, `fuzzy_watch.rs`, and `error.rs` for
 //!   refusals.
 //! - `service_info.rs` encodes instance lists, and `udp.rs` wraps them for UDP push. `json.rs` has Jackson's coercions.
+//! - `envelope.rs` frames gRPC messages, and `gzip.rs` compresses the lists in them.
 //! - `proto.rs` has the protobuf messages, which are generated from `proto/`.
 //! - `peer/` has the messages between nodes, and `raft.rs` the encoding of Raft entries.
 
@@ -21,6 +22,7 @@ mod config;
 pub mod envelope;
 mod error;
 mod fuzzy_watch;
+mod gzip;
 mod instance;
 mod json;
 pub mod peer;
@@ -37,8 +39,10 @@ mod udp;
 
 pub use beat::{FullBeat, decode_beat};
 pub use config::{ConfigRequest, ListenContext, changed_configs, config, notify_listener};
+pub use envelope::BodyParts;
 pub use error::{RequestError, ResponseShape};
 pub use fuzzy_watch::{FuzzyWatchParams, FuzzyWatchRequest, notify_name_changed, notify_names};
+pub use gzip::{CompressedList, Compression};
 pub use instance::decode_listed_instance;
 pub use push::{ack, client_detection, connect_reset, notify_subscriber, setup_ack};
 pub use request::{InstanceOperation, PersistentInstanceOperation, Request, decode, may_deregister};

@@ -1,21 +1,15 @@
 //! Requests from the server on a client's stream, and their acks.
 
 use bytes::Bytes;
-use compact_str::CompactString;
+use compact_str::{CompactString, ToCompactString as _};
 use serde::{Deserialize, Serialize};
 
-use crate::{Body, ServiceInfo, json, response};
+use crate::{Body, BodyParts, ServiceInfo, json, response};
 
-/// Builds the `NotifySubscriberRequest` that pushes a list, as three parts to be concatenated. The middle one is the
-/// hosts, which all subscribers share without a copy.
-pub fn notify_subscriber(request_id: u64, info: &ServiceInfo<'_>) -> [Body; 3] {
-    let mut head = Vec::with_capacity(96 + info.size_hint() - info.list.hosts.len());
+/// Builds the `NotifySubscriberRequest` that pushes a list.
+pub fn notify_subscriber(request_id: u64, info: &ServiceInfo<'_>) -> BodyParts {
     // `headers` must be there: the Rust SDK's push types require it.
-    head.extend_from_slice(br#"{"headers":{},"requestId":""#);
-    head.extend_from_slice(request_id.to_string().as_bytes());
-    head.extend_from_slice(br#"","module":"naming","serviceInfo":"#);
-    info.write_head(&info.service.name, &mut head);
-    [head.into(), info.list.hosts.clone(), Body::from_static(b"}}")]
+    info.to_message(&[r#"{"headers":{},"requestId":""#, &request_id.to_compact_string(), r#"","module":"naming","#])
 }
 
 /// Builds the `ClientDetectionRequest`, which asks a client to show that it is still alive.

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use roster_model::ClientId;
 use serde::Serialize;
 
-use crate::{ServiceInfo, service_info::ENVELOPE};
+use crate::{BodyParts, ServiceInfo, service_info::ENVELOPE};
 
 /// The JSON of a message, ready to be sent and shared.
 pub type Body = Bytes;
@@ -76,15 +76,10 @@ pub fn service_list(count: usize, names: &[impl AsRef<str>], limit: usize) -> Re
 
 /// The success response with the instance list of a service. `message` is `None` for a query, and the text `success`
 /// for a subscription. The message must need no JSON escaping, because it is copied as it is.
-pub fn service_view(info: &ServiceInfo<'_>, message: Option<&str>) -> Body {
-    let mut out = Vec::with_capacity(96 + info.size_hint());
-    out.extend_from_slice(br#"{"resultCode":200,"errorCode":0,"success":true,"#);
-    if let Some(message) = message {
-        out.extend_from_slice(br#""message":""#);
-        out.extend_from_slice(message.as_bytes());
-        out.extend_from_slice(br#"","#);
+pub fn service_view(info: &ServiceInfo<'_>, message: Option<&str>) -> BodyParts {
+    const SUCCESS: &str = r#"{"resultCode":200,"errorCode":0,"success":true,"#;
+    match message {
+        Some(message) => info.to_message(&[SUCCESS, r#""message":""#, message, r#"","#]),
+        None => info.to_message(&[SUCCESS]),
     }
-    info.write_member(&mut out);
-    out.push(b'}');
-    out.into()
 }

@@ -3,18 +3,22 @@
 //! `hosts` is encoded once per view and selection and shared; names, the echoed clusters and the stamp are written
 //! around it for each reader. Datagrams hold the same members in another order.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use compact_str::CompactString;
 use roster_model::{Instance, Millis, ServiceKey};
 use serde::{Serialize, Serializer};
 
-use crate::MetadataJson;
+use crate::{BodyParts, CompressedList, MetadataJson};
 
 /// The instances of a service, encoded for readers.
 #[derive(Clone, Debug)]
 pub struct EncodedList {
     /// The JSON array of hosts, shared with all who get the same.
     pub hosts: Bytes,
+    /// The same hosts for gzip. `None` if they are short, or no reader that accepts gzip has asked for them.
+    pub compressed: Option<Arc<CompressedList>>,
     /// How many hosts are in it.
     pub count: usize,
     /// `lastRefTime`: clients ignore a list whose stamp is not greater than that of the one they have.
@@ -98,15 +102,26 @@ pub fn room_for_hosts(service: &ServiceKey, clusters: &str, limit: usize) -> usi
 }
 
 impl ServiceInfo<'_> {
-    /// About how many bytes [`Self::write_member`] writes.
-    pub(super) fn size_hint(&self) -> usize {
-        256 + self.service.name.len() + self.service.group.len() + self.clusters.len() + self.list.hosts.len()
+    /// About the length of the list as JSON, without its hosts.
+    fn head_size_hint(&self) -> usize {
+        256 + self.service.name.len() + self.service.group.len() + self.clusters.len()
     }
 
-    /// Appends the list as the JSON member `"serviceInfo":{...}` of a gRPC response.
-    pub(super) fn write_member(&self, out: &mut Vec<u8>) {
-        out.extend_from_slice(br#""serviceInfo":"#);
-        self.write(&self.service.name, out);
+    /// About the length of the whole list as JSON.
+    fn size_hint(&self) -> usize {
+        self.head_size_hint() + self.list.hosts.len()
+    }
+
+    /// The JSON of a gRPC message whose last member is this list, as `"serviceInfo":{...}`. The texts in `start` are the
+    /// JSON before that member, from the opening brace to the comma.
+    pub(super) fn to_message(&self, start: &[&str]) -> BodyParts {
+        let mut head = Vec::with_capacity(96 + self.head_size_hint());
+        for text in start {
+            head.extend_from_slice(text.as_bytes());
+        }
+        head.extend_from_slice(br#""serviceInfo":"#);
+        self.write_head(&self.service.name, &mut head);
+        BodyParts::around(head, self.list, b"}}")
     }
 
     /// Writes the list as a JSON object, with `name` as the name of the service.
@@ -118,7 +133,7 @@ impl ServiceInfo<'_> {
 
     /// Appends the JSON object of the list up to and including `"hosts":`. The caller must append the array of hosts
     /// and the closing brace. `name` is written as the name of the service.
-    pub(super) fn write_head(&self, name: impl Serialize, out: &mut Vec<u8>) {
+    fn write_head(&self, name: impl Serialize, out: &mut Vec<u8>) {
         let head = ServiceInfoHead {
             name,
             group_name: &self.service.group,
@@ -264,12 +279,13 @@ mod tests {
         let (clusters, limit) = ("c1,c2", 10_000);
         let room = room_for_hosts(&service, clusters, limit);
         let hosts = Bytes::from(vec![b' '; room]);
-        let list = EncodedList { hosts, count: 0, stamp: Millis::MAX, protected: true, cache: Millis::MAX };
+        let list =
+            EncodedList { hosts, compressed: None, count: 0, stamp: Millis::MAX, protected: true, cache: Millis::MAX };
         let info = ServiceInfo { service: &service, clusters, list: &list };
         let longest = "1234:1234:1234:1234:1234:1234:123.123.123.123";
         let mut push = payload("NotifySubscriberRequest", notify_subscriber(u64::MAX, &info).concat());
         push.metadata.get_or_insert_default().client_ip = longest.into();
-        let answer = payload("SubscribeServiceResponse", service_view(&info, Some("success")));
+        let answer = payload("SubscribeServiceResponse", service_view(&info, Some("success")).concat());
         for message in [push, answer] {
             assert!((limit - ENVELOPE..=limit).contains(&message.encoded_len()), "{}", message.encoded_len());
         }

@@ -105,7 +105,8 @@ mod tests {
 
     fn datagram(number: u64, hosts: &Bytes) -> Result<Bytes, DatagramTooLargeError> {
         let service = ServiceKey::new("", "g", "order").expect("legal");
-        let list = EncodedList { hosts: hosts.clone(), count: 0, stamp: 7, protected: true, cache: 10_000 };
+        let list =
+            EncodedList { hosts: hosts.clone(), compressed: None, count: 0, stamp: 7, protected: true, cache: 10_000 };
         udp_push(number, &ServiceInfo { service: &service, clusters: "c1,\"c2\"", list: &list })
     }
 

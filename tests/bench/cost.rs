@@ -7,10 +7,13 @@ use roster::server::{Server, settings::RawSettings};
 use roster_model::GRPC_OFFSET;
 
 /// The workload, and the allocations and their bytes for one operation.
-const BUDGETS: [(&str, f64, f64); 3] = [
-    ("register --connections 1 --in-flight 1 --count 2000", 36.4, 10_880.0),
-    ("query --connections 1 --in-flight 1 --count 2000", 28.6, 25_090.0),
-    ("push --subscribers 20 --rounds 100 --pause 1ms --wait 60s", 16.7, 15_820.0),
+const BUDGETS: [(&str, f64, f64); 6] = [
+    ("register --connections 1 --in-flight 1 --count 2000", 29.4, 8_860.0),
+    ("register --new-services --connections 1 --in-flight 1 --count 2000", 38.2, 10_190.0),
+    ("http-register --connections 1 --instances 100 --services 10 --count 2000", 53.4, 27_460.0),
+    ("query --connections 1 --in-flight 1 --count 2000", 22.6, 9_350.0),
+    ("push --subscribers 20 --rounds 100 --pause 1ms --wait 60s", 17.3, 22_630.0),
+    ("push --subscribers 20 --rounds 100 --pause 1ms --wait 60s --no-gzip", 14.2, 16_640.0),
 ];
 
 /// Runs a node on this thread, and the load generator in another process.

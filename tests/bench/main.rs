@@ -65,6 +65,8 @@ async fn every_workload_succeeds_against_a_node() {
     let node = start(1);
     for workload in [
         "register --connections 2 --in-flight 2 --count 100",
+        "register --new-services --connections 2 --in-flight 2 --count 100",
+        "query --instances 30 --connections 2 --count 10 --no-gzip",
         "query --instances 7 --connections 2 --in-flight 2 --count 100",
         "hold --connections 5 --duration 100ms --settle 10ms",
         "hold --connections 4 --instances-per-connection 6 --services 4 --duration 100ms --settle 10ms",
@@ -84,12 +86,15 @@ async fn every_workload_succeeds_against_a_node() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn fleet_has_right_lists_after_each_phase() {
-    let (_, runs) = run("fleet --clients 60 --services 8 --subscriptions 3 --rest 10ms", &[]).await;
+    let (_, runs) =
+        run("fleet --clients 60 --services 8 --subscriptions 3 --rest 10ms --leases 10ms --non-voters 1", &[]).await;
     let run = &runs[0];
     // A busy machine may cause suspicions and elections, which count as wrong.
     assert!(run["lost"] == 0 && !run["notes"].to_string().contains("vanished"), "{run}");
     for phase in ["cold_start", "rolling_update", "kill"] {
-        assert!(run[format!("{phase}_received_bytes")].as_f64().unwrap() > 100_000.0, "{phase}: {run}");
+        let figure = |name: &str| run[format!("{phase}_{name}")].as_f64().unwrap();
+        assert!(figure("plain_bytes") > 100_000.0 && figure("lock_seconds") > 0.0, "{phase}: {run}");
+        assert!((1.0..figure("plain_bytes") / 2.0).contains(&figure("wire_bytes")), "{phase}: {run}");
     }
 }
 

@@ -27,6 +27,7 @@ class Client:
     keeps = False  # whether its program registers persistent instances
     moves = False  # whether it can be told a context path
     names = False  # whether it can watch which services exist
+    accepts_gzip = False  # whether its gRPC calls announce gzip
     starts_slowly = False  # whether its start keeps a core busy for seconds
     swaps = True  # whether it can name the MD5 of the config that it replaces
 
@@ -160,10 +161,10 @@ class Rust(Client):
 
 # In this order, each gRPC client registers instances that the next one watches.
 ALL = [
-    Python("python", "python", keeps=True, starts_slowly=True),
-    Java("2.5.1"),
+    Python("python", "python", keeps=True, starts_slowly=True, accepts_gzip=True),
+    Java("2.5.1", accepts_gzip=True),
     Go("go", "go", keeps=True),
-    Java("3.0.3", names=True),
+    Java("3.0.3", names=True, accepts_gzip=True),
     Python("python-http", "python-http", beats=(1, 5, 8), maintains=("instances",), swaps=False),
     # It sends its first heartbeat up to 10 s after the start, whatever interval the instance has.
     Node("node", "node", beats=(1, 12, 14), udp_pushes=True, hears_empty=False, swaps=False),

@@ -192,9 +192,16 @@ fn shown(service: &ServiceKey, instances: &[Instance]) {
         wire::encode_host(&mut hosts, service, instance, instance.healthy, true);
     }
     hosts.push(b']');
-    let list = wire::EncodedList { hosts: hosts.into(), count: 0, stamp: 1, protected: false, cache: 10_000 };
+    let list = wire::EncodedList {
+        hosts: hosts.into(),
+        compressed: None,
+        count: 0,
+        stamp: 1,
+        protected: false,
+        cache: 10_000,
+    };
     let info = ServiceInfo { service, clusters: "", list: &list };
-    let view = wire::service_view(&info, Some("success"));
+    let view = wire::service_view(&info, Some("success")).concat();
     let view: Value = serde_json::from_slice(&view).expect("a list in JSON");
     let hosts = view["serviceInfo"]["hosts"].as_array().expect("hosts are an array");
     assert_eq!(hosts.len(), instances.len());

@@ -44,7 +44,9 @@ async fn no_client_gets_a_list_above_its_limit() {
     let node = Node::start().await;
     let publisher = Session::of_sdk(&node, JAVA).await;
     publish(&publisher, 80).await;
-    let (java, python) = (Session::of_sdk(&node, JAVA).await, Session::of_sdk(&node, PYTHON).await);
+    let (java, mut python) = (Session::of_sdk(&node, JAVA).await, Session::of_sdk(&node, PYTHON).await);
+    // The list would shrink to a few kilobytes, but SDKs apply their limit after they have decompressed a message.
+    python.client.accepts_gzip = true;
     assert_eq!(instances(&subscribe(&java, true).await), Some(80));
     let refused = subscribe(&python, true).await;
     assert_eq!((&refused["resultCode"], &refused["success"], instances(&refused)), (&500.into(), &false.into(), None));

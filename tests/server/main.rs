@@ -5,6 +5,7 @@
 
 mod auth;
 mod budget;
+mod compression;
 mod config_tools;
 mod configs;
 mod connection;

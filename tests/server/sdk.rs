@@ -8,7 +8,7 @@ use nacos_sdk::api::{
 };
 use tokio::sync::watch;
 
-use crate::support::Node;
+use crate::support::{Node, Session};
 
 /// How long anything may take that depends on the SDK. It needs up to 15 s to register again after a lost connection.
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -171,4 +171,20 @@ async fn a_persistent_instance_stays_after_its_client_is_gone() {
     other.deregister_instance("store".to_owned(), None, kept).await.expect("any client may deregister it");
     listener.told(&[]).await;
     node.stop().await;
+}
+
+/// nacos-sdk 0.8 announces no gzip. After a compressed response it would return an empty list and no error.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_long_list_arrives_whole_while_other_clients_get_it_compressed() {
+    let node = Node::start().await;
+    let mut other = Session::connect(&node).await;
+    other.client.accepts_gzip = true;
+    let sdk = client(&node).await;
+    let listener = subscribe(&sdk, "long").await;
+    let instances: Vec<ServiceInstance> = (1..=100).map(|port| instance(port, "a")).collect();
+    sdk.batch_register_instance("long".to_owned(), None, instances.clone()).await.expect("registers");
+    other.client.subscribe("long", "").await;
+    listener.until(list(&instances), DEADLINE).await;
+    let queried = sdk.get_all_instances("long".to_owned(), None, Vec::new(), false).await.expect("answered");
+    assert_eq!(list(&queried), list(&instances));
 }

@@ -253,9 +253,13 @@ fn session_input(id: ClientId, client: usize, request: &Request) -> Input {
             Input::write(id, service(*to), WriteOperation::Register(content))
         }
         Request::Withdraw { service: of, .. } => Input::write(id, service(*of), WriteOperation::Deregister),
-        Request::Subscribe { service: to } => {
-            Input::Subscribe { client: id, service: service(*to), clusters: "".into(), app: "".into() }
-        }
+        Request::Subscribe { service: to } => Input::Subscribe {
+            client: id,
+            service: service(*to),
+            clusters: "".into(),
+            app: "".into(),
+            compression: Default::default(),
+        },
         Request::Unsubscribe { service: from } => {
             Input::Unsubscribe { client: id, service: service(*from), clusters: "".into() }
         }

@@ -38,9 +38,10 @@ impl Handlers {
         let group = group(&runtime);
         let authorizer =
             Authorizer::new(settings.auth, runtime.clone(), group.clone(), &settings.data).expect("random numbers");
+        let metrics = Metrics::install().expect("metrics");
         let router = http::router(&Api::new(
-            Connections::new(runtime.clone(), settings.connection),
-            Metrics::install().expect("metrics"),
+            Connections::new(runtime.clone(), metrics.clone(), settings.connection),
+            metrics,
             Peers::new(runtime.clone(), &PeerSettings::default()).expect("no members"),
             group,
             Process { stopping: Default::default(), log: None, recorder: None },

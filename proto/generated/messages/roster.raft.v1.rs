@@ -76,9 +76,6 @@ pub struct AssignRequest {
     /// The disk id of the node that is meant. A node with another disk id refuses.
     #[prost(message, optional, tag = "2")]
     pub node: ::core::option::Option<super::super::peer::v1::Node>,
-    /// Whether the group has added the node as a non-voter.
-    #[prost(bool, tag = "3")]
-    pub non_voter: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AssignAnswer {

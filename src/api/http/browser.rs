@@ -5,7 +5,7 @@
 //! page could also let the name of its own site point to 127.0.0.1, and then read everything. So a node for this
 //! machine only accepts no names that may belong to such a site.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use axum::http::{HeaderMap, HeaderName, Uri, header, uri::Authority};
 use roster_engine::acl::Need;
@@ -91,6 +91,10 @@ pub fn is_from_own_page(uri: &Uri, headers: &HeaderMap) -> bool {
 
 /// Whether `host`, with or without a port, is an IP address or a name that no public site can have.
 fn is_private(host: &str) -> bool {
+    if host.parse::<SocketAddr>().is_ok() {
+        // The usual case, which needs no allocation.
+        return true;
+    }
     let Ok(authority) = host.parse::<Authority>() else { return host.is_empty() };
     let name = authority.host().trim_matches(['[', ']']).trim_end_matches('.').to_lowercase();
     name.parse::<IpAddr>().is_ok() || !name.contains('.') || PRIVATE_DOMAINS.iter().any(|domain| name.ends_with(domain))

@@ -5,13 +5,23 @@ use std::{
     time::Duration,
 };
 
-use axum::http::{Extensions, HeaderMap, Uri, header::COOKIE};
+use axum::http::{
+    Extensions, HeaderMap, Uri,
+    header::{AUTHORIZATION, AsHeaderName, COOKIE, HeaderName, USER_AGENT},
+};
 use base64::{Engine, prelude::BASE64_STANDARD};
 use compact_str::CompactString;
 use ipnet::IpNet;
 use roster_auth::Credentials;
 
 use crate::http::is_from_own_page;
+
+// Headers of Nacos clients. Each request is searched for them, and a text would have to be parsed each time.
+const CLIENT_VERSION: HeaderName = HeaderName::from_static("client-version");
+const ACCESS_TOKEN: HeaderName = HeaderName::from_static("accesstoken");
+const APP: HeaderName = HeaderName::from_static("app");
+const CLIENT_APP_NAME: HeaderName = HeaderName::from_static("client-appname");
+const POLL_TIMEOUT: HeaderName = HeaderName::from_static("long-pulling-timeout");
 
 /// Address of the client. The server adds it to the extensions of each request.
 #[derive(Clone, Copy, Debug)]
@@ -46,17 +56,17 @@ impl ClientAddress {
 
 /// Name and version of the client software, from `User-Agent` or, for the C++ SDK, from `Client-Version`.
 pub fn agent(headers: &HeaderMap) -> &str {
-    first_of(headers, ["User-Agent", "Client-Version"])
+    first_of(headers, [USER_AGENT, CLIENT_VERSION])
 }
 
 /// The trimmed value of a header. Empty if it is missing or not ASCII.
-pub(crate) fn text<'a>(headers: &'a HeaderMap, name: &str) -> &'a str {
+pub(crate) fn text(headers: &HeaderMap, name: impl AsHeaderName) -> &str {
     headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default().trim()
 }
 
 /// The value of the first of these headers that is not empty.
-fn first_of<'a>(headers: &'a HeaderMap, names: [&str; 2]) -> &'a str {
-    names.map(|name| text(headers, name)).into_iter().find(|text| !text.is_empty()).unwrap_or_default()
+fn first_of(headers: &HeaderMap, names: [HeaderName; 2]) -> &str {
+    names.into_iter().map(|name| text(headers, name)).find(|text| !text.is_empty()).unwrap_or_default()
 }
 
 /// The cookie with the token of somebody who logged in to the console.
@@ -86,11 +96,11 @@ impl HeaderLogin {
     /// Finds the credentials in the headers. Nacos clients send `accessToken` or `Authorization: Bearer`. Prometheus
     /// and people also use `Basic`. The cookie counts only in requests of the console's own pages, to prevent CSRF.
     fn read(uri: &Uri, headers: &HeaderMap) -> Self {
-        let token = text(headers, "accessToken");
+        let token = text(headers, ACCESS_TOKEN);
         if !token.is_empty() {
             return Self::Token(token.to_owned());
         }
-        let authorization = text(headers, "Authorization");
+        let authorization = text(headers, AUTHORIZATION);
         if let Some(token) = authorization.strip_prefix("Bearer ") {
             return Self::Token(token.trim().to_owned());
         }
@@ -131,15 +141,14 @@ pub(crate) struct CallerHeaders {
 impl CallerHeaders {
     /// Extracts the sender's SDK, application, credentials and long-poll timeout from the headers.
     pub(crate) fn read(uri: &Uri, headers: &HeaderMap) -> Self {
-        let text = |name| text(headers, name);
         Self {
             agent: agent(headers).into(),
-            app: first_of(headers, ["app", "Client-AppName"]).into(),
+            app: first_of(headers, [APP, CLIENT_APP_NAME]).into(),
             login: HeaderLogin::read(uri, headers),
-            poll: text("Long-Pulling-Timeout")
+            poll: text(headers, POLL_TIMEOUT)
                 .parse()
                 .ok()
-                .filter(|_| text("Long-Pulling-Timeout-No-Hangup") != "true")
+                .filter(|_| text(headers, "Long-Pulling-Timeout-No-Hangup") != "true")
                 .map(Duration::from_millis),
         }
     }

@@ -209,7 +209,17 @@ impl Params {
 
     /// Adds the parameters of a query string or a URL-encoded form.
     fn read_pairs(&mut self, encoded: &[u8]) -> Result<(), ParamsError> {
-        form_urlencoded::parse(encoded).try_for_each(|(name, value)| self.push(name.into(), value.into()))
+        for pair in encoded.split(|byte| *byte == b'&').filter(|pair| !pair.is_empty()) {
+            // Most pairs have nothing to decode, and decoding takes several times as long as a copy.
+            let is_literal = pair.iter().all(|byte| !matches!(byte, b'%' | b'+'));
+            if is_literal && let Ok(pair) = str::from_utf8(pair) {
+                let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
+                self.push(name.into(), value.into())?;
+            } else {
+                form_urlencoded::parse(pair).try_for_each(|(name, value)| self.push(name.into(), value.into()))?;
+            }
+        }
+        Ok(())
     }
 
     /// Adds the fields of a multipart body as parameters. The part `file` is kept as bytes.
@@ -250,6 +260,15 @@ mod tests {
         assert_eq!((params.get("a"), params.get("b"), params.get("c")), (Some("1"), Some("@@"), Some("x y")));
         assert_eq!((params.get("d"), params.text("d")), (None, ""));
         assert!(params.required("d").is_err());
+    }
+
+    #[test]
+    fn literal_pairs_are_read_like_encoded_ones() {
+        let query = b"a=1&&b&=c&d==e&f=%zz&g=\xff&h=\xc3\xa9&i=x+y&";
+        let mut params = Params::default();
+        params.read_pairs(query).expect("few");
+        let expected = form_urlencoded::parse(query).map(|(name, value)| (name.into(), value.into()));
+        assert_eq!(params.pairs, expected.collect::<Vec<(CompactString, CompactString)>>());
     }
 
     #[test]

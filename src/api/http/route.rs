@@ -197,7 +197,7 @@ pub(crate) mod param {
         CONSISTENCY,
         "strong",
         "With `strong`, the response contains all changes of persistent instances that any node acknowledged before the \
-         request. It fails if there is no majority of nodes.",
+         request. It fails if there is no majority of voters.",
     );
     pub(crate) const HEALTHY_ONLY: Param = Param::boolean("healthyOnly", "false", "Leave out unhealthy instances.");
 }

@@ -2,8 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use serde::{Deserialize, Serialize};
+
 /// The services of one client. Service 0 is the largest and the most popular one.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ClientRole {
     pub(super) publishes: usize,
     pub(super) subscribes: BTreeSet<usize>,

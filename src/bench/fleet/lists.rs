@@ -2,7 +2,10 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicU32, Ordering::SeqCst},
+    },
 };
 
 use compact_str::CompactString;
@@ -12,7 +15,19 @@ use roster_chaos::client::{CallCounters, ListedService};
 /// The numbers of the running clients, by the service that they publish. An instance has the number of its client as
 /// its version.
 #[derive(Default)]
-pub(super) struct RunningClients(pub(super) RwLock<BTreeMap<CompactString, BTreeSet<u32>>>);
+pub(super) struct RunningClients {
+    pub(super) by_service: RwLock<BTreeMap<CompactString, BTreeSet<u32>>>,
+    /// The clients with lower numbers were running when all lists were last right. So each later list must have them.
+    settled_below: AtomicU32,
+}
+
+impl RunningClients {
+    /// Records that all lists have all running clients.
+    pub(super) fn settle(&self) {
+        let last = self.by_service.read().values().filter_map(BTreeSet::last).max().copied();
+        self.settled_below.fetch_max(last.map_or(0, |last| last + 1), SeqCst);
+    }
+}
 
 /// The lists of one client. They stay when it reconnects.
 pub(super) struct HeldLists {
@@ -27,8 +42,8 @@ impl HeldLists {
         Self { lists: Mutex::default(), running, tally }
     }
 
-    /// Stores a received list if it is newer than the held one, as SDKs do. Counts a wrong answer if the instance of a
-    /// running client has vanished from it.
+    /// Stores a received list if it is newer than the held one, as SDKs do. Counts a wrong answer if it lacks the instance
+    /// of a running client that the held list has, or that all lists had when they were last right.
     pub(super) fn offer(&self, offered: &ListedService) {
         let numbers = offered.hosts.iter().map(|host| host.metadata.version.parse().unwrap_or(u32::MAX));
         let mut numbers: Vec<u32> = numbers.collect();
@@ -38,8 +53,11 @@ impl HeldLists {
         if offered.last_ref_time <= *stamp {
             return;
         }
-        let runs = |number: &&u32| self.running.0.read().get(&offered.name).is_some_and(|all| all.contains(number));
-        if let Some(missing) = held.iter().filter(|number| numbers.binary_search(number).is_err()).find(runs) {
+        let running = self.running.by_service.read();
+        let settled_below = self.running.settled_below.load(SeqCst);
+        let is_expected = |number: &&u32| **number < settled_below || held.binary_search(number).is_ok();
+        let mut expected = running.get(&offered.name).into_iter().flatten().filter(is_expected);
+        if let Some(missing) = expected.find(|number| numbers.binary_search(number).is_err()) {
             self.tally.wrong(&format!("{}: the instance of the running client {missing} vanished", offered.name));
         }
         *stamp = offered.last_ref_time;
@@ -50,7 +68,7 @@ impl HeldLists {
     /// lists are right.
     pub(super) fn outdated(&self) -> Option<CompactString> {
         let lists = self.lists.lock();
-        let running = self.running.0.read();
+        let running = self.running.by_service.read();
         let differs = |name, held: &Vec<u32>| !running.get(name).into_iter().flatten().eq(held);
         lists.iter().find(|(name, (_, held))| differs(*name, held)).map(|(name, _)| name.clone())
     }
@@ -70,7 +88,7 @@ mod tests {
     #[test]
     fn late_lists_are_outdated_and_lost_instances_are_wrong() {
         let (running, tally) = (Arc::new(RunningClients::default()), Arc::new(CallCounters::default()));
-        running.0.write().insert("s".into(), [1, 2].into());
+        running.by_service.write().insert("s".into(), [1, 2].into());
         let held = HeldLists::new(running, tally.clone());
         held.offer(&list(1, &[1, 3]));
         assert_eq!(held.outdated().as_deref(), Some("s"));
@@ -78,6 +96,18 @@ mod tests {
         held.offer(&list(2, &[]));
         assert_eq!((held.outdated(), tally.failures()), (None, (0, 0, 0)));
         held.offer(&list(4, &[2]));
+        assert_eq!(tally.failures(), (0, 1, 0));
+    }
+
+    #[test]
+    fn a_first_list_must_have_the_instances_that_were_settled() {
+        let (running, tally) = (Arc::new(RunningClients::default()), Arc::new(CallCounters::default()));
+        running.by_service.write().insert("s".into(), [1].into());
+        running.settle();
+        running.by_service.write().insert("s".into(), [1, 2].into());
+        HeldLists::new(running.clone(), tally.clone()).offer(&list(1, &[1]));
+        assert_eq!(tally.failures(), (0, 0, 0));
+        HeldLists::new(running, tally.clone()).offer(&list(1, &[2]));
         assert_eq!(tally.failures(), (0, 1, 0));
     }
 }

@@ -1,40 +1,41 @@
-//! `roster bench fleet`: the life cycle of a fleet of microservices on a temporary cluster of three nodes.
+//! `roster bench fleet`: the life cycle of a fleet of microservices on a temporary cluster.
 //!
-//! Each client registers one instance and subscribes to some services (`layout.rs`). The phases are a cold start, rest,
-//! a rolling update of the largest service, and `kill -9` of the leader. Each lasts until all lists are right
-//! (`lists.rs`).
+//! Each client registers one instance (`instance.rs`) and subscribes to some services (`layout.rs`). The phases are a
+//! cold start, rest, a rolling update of the largest service, `kill -9` of the leader, and the end of its leases.
+//! Each lasts until all lists
+//! are right (`lists.rs`). This process plans the phases and measures the nodes. The clients run in further processes
+//! (`generator.rs`), because one process may not open enough sockets for a large fleet.
 
+pub(crate) mod generator;
+mod instance;
 mod layout;
 mod lists;
 mod supervisor;
 
-use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
 use anyhow::{Context, Result, ensure};
-use futures_util::{StreamExt, stream};
-use roster_chaos::client::{CallCounters, CallError, ClientInstance, NacosClient, PushCallback};
+use futures_util::future::try_join_all;
 use roster_process::{ClusterSize, ProcessStats, ResourceMeter, terminal::say, this_program};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use tokio::time::{self, Instant};
+use tokio::time;
 
 use self::{
+    generator::{FleetClient, GeneratorProcess, GeneratorReport, Step},
     layout::ClientRole,
-    lists::{HeldLists, RunningClients},
     supervisor::Supervisor,
 };
 use super::{
     persist::{TemporaryCluster, raft_status},
-    report::RunResult,
-    session::{BenchSession, BenchTarget},
+    report::{RunResult, per},
+    session::BenchSession,
 };
 
-const NODES: usize = 3;
-const METADATA_BYTES: usize = 500;
-/// Clients that register, or subscribe, at the same time.
-const STARTING_AT_ONCE: usize = 64;
+const VOTERS: usize = 3;
+/// The most clients in one generator process. Their sockets fit into a limit of 20,000 open files.
+const CLIENTS_PER_GENERATOR: usize = 15_000;
 /// Each step starts some new instances, waits until all lists have them, stops as many old ones, and waits again.
 const ROLLING_STEPS: usize = 4;
-const POLL: Duration = Duration::from_millis(20);
 
 #[derive(clap::Args)]
 pub struct FleetWorkload {
@@ -47,9 +48,15 @@ pub struct FleetWorkload {
     /// Number of services that each client subscribes to
     #[arg(long, default_value_t = 10)]
     subscriptions: usize,
+    /// Number of non-voters, in addition to the three voters
+    #[arg(long, default_value_t = 0)]
+    non_voters: usize,
     /// How long nothing changes after the cold start
     #[arg(long, default_value = "20s", value_parser = humantime::parse_duration)]
     rest: Duration,
+    /// How long to watch the lists after the clients of the killed node are back. It must outlast their old leases
+    #[arg(long, default_value = "60s", value_parser = humantime::parse_duration)]
+    leases: Duration,
     /// Longest wait until all lists are right
     #[arg(long, default_value = "90s", value_parser = humantime::parse_duration)]
     wait: Duration,
@@ -62,31 +69,35 @@ pub struct FleetWorkload {
 pub async fn run(session: &BenchSession, args: &FleetWorkload) -> Result<Vec<RunResult>> {
     ensure!(args.clients > 0 && args.services > 0, "--clients and --services must be at least 1");
     ensure!(args.subscriptions <= args.services, "--subscriptions must be at most --services");
-    allow_open_files(args.clients)?;
+    let size = ClusterSize { voters: VOTERS, non_voters: args.non_voters };
+    // When a node is killed, the others share all clients.
+    allow_open_files(args.clients.min(CLIENTS_PER_GENERATOR).max(args.clients / (size.nodes() - 1)))?;
     let mut runs = Vec::new();
     for binary in args.against.iter().chain([&this_program()?]) {
-        let mut nodes = TemporaryCluster::start(binary, ClusterSize::voters(NODES), &std::env::temp_dir(), &[])?;
+        let mut nodes = TemporaryCluster::start(binary, size, &std::env::temp_dir(), &[])?;
         let mut own = session.again(runs.len());
-        own.target = BenchTarget::parse(&nodes.addresses(), nodes.pids(), session.target.timeout)?;
+        own.target = session.target.moved_to(&nodes)?;
         runs.push(run_phases(&own, args, &mut nodes).await?.headed(binary.display().to_string()));
     }
     Ok(runs)
 }
 
-/// Raises the soft limit of open files, which the nodes inherit, so that it suffices for `clients` connections. Fails
+/// Raises the soft limit of open files, which the nodes and generators inherit, so that it suffices for `clients` connections in one process. Fails
 /// if the hard limit is too low.
 fn allow_open_files(clients: usize) -> Result<()> {
     let limit = getrlimit(Resource::Nofile);
-    let needed = (clients + clients / 8 + 512) as u64;
+    let needed = (clients + clients / 6 + 512) as u64;
     if limit.current.is_none_or(|current| current >= needed) {
         return Ok(());
     }
     setrlimit(Resource::Nofile, Rlimit { current: Some(needed), ..limit }).with_context(|| {
-        format!("{clients} clients need {needed} open files. Raise `ulimit -Hn`, or use fewer --clients")
+        format!(
+            "a process with {clients} connections needs {needed} open files. Raise `ulimit -Hn`, or use fewer --clients"
+        )
     })
 }
 
-/// Takes a fleet through cold start, rest, a rolling update and the kill of the leader, and returns the figures of each
+/// Takes a fleet through cold start, rest, a rolling update, the kill of the leader and the end of its leases, and returns the figures of each
 /// phase.
 async fn run_phases(session: &BenchSession, args: &FleetWorkload, nodes: &mut TemporaryCluster) -> Result<RunResult> {
     raft_status::settled(session).await?;
@@ -94,185 +105,147 @@ async fn run_phases(session: &BenchSession, args: &FleetWorkload, nodes: &mut Te
     let leader = statuses.iter().position(|status| status.leads).context("the cluster lost its leader")?;
     let supervisor = Supervisor::start(session, leader, statuses[leader].term);
     let whole = session.meter()?;
-    let mut fleet = Fleet::new(session, args.wait, leader);
+    let mut fleet = Fleet::new(session, args)?;
 
-    let phase = fleet.begin("cold_start")?;
-    let numbers = fleet.launch(layout::roles(args.clients, args.services, args.subscriptions));
-    fleet.connect(numbers).await?;
+    let phase = fleet.begin("cold_start").await?;
+    fleet.launch(layout::roles(args.clients, args.services, args.subscriptions)).await?;
     fleet.end(&phase).await?;
 
-    let phase = fleet.begin("rest")?;
+    let phase = fleet.begin("rest").await?;
     time::sleep(args.rest).await;
     fleet.end(&phase).await?;
 
-    let phase = fleet.begin("rolling_update")?;
+    let phase = fleet.begin("rolling_update").await?;
     let old = fleet.numbers(|client| client.role.publishes == 0);
     for step in old.chunks(old.len().div_ceil(ROLLING_STEPS)) {
-        let new = fleet.launch(step.iter().map(|number| fleet.clients[number].role.clone()).collect());
-        fleet.connect(new).await?;
-        fleet.converge().await;
-        for number in step {
-            fleet.stop(*number);
-        }
-        fleet.converge().await;
+        fleet.launch(step.iter().map(|number| fleet.clients[number].role.clone()).collect()).await?;
+        fleet.converge().await?;
+        fleet.stop(step).await?;
+        fleet.converge().await?;
     }
     fleet.end(&phase).await?;
 
     fleet.nodes.retain(|node| *node != leader);
-    let phase = fleet.begin("kill")?;
+    let phase = fleet.begin("kill").await?;
     supervisor.expect_kill();
-    fleet.count_leader_failures();
+    fleet.perform(&Step::ExpectKill { node: leader }).await?;
     nodes.kill(leader)?;
-    fleet.connect(fleet.numbers(|client| client.node == leader)).await?;
+    let orphans = fleet.numbers(|client| client.node == leader);
+    let roles = orphans.into_iter().map(|number| (number, fleet.clients[&number].role.clone())).collect();
+    fleet.connect(roles).await?;
+    fleet.end(&phase).await?;
+
+    // Until now the leases of the killed node would have hidden a new registration that did not reach all nodes.
+    let phase = fleet.begin("end_of_leases").await?;
+    time::sleep(args.leases).await;
     fleet.end(&phase).await?;
 
     let mut run = session.result(0, &whole.read());
+    for report in &fleet.reports {
+        run.add_failures(report.failures, &report.notes);
+    }
+    run.count("generators", fleet.generators.len() as u64);
     for (name, value) in &fleet.figures {
         run.figure(name, *value);
     }
+    run.figure("lock_seconds", fleet.lock_seconds);
     Ok(run)
 }
 
+/// The plan of the fleet, and the processes that carry it out.
 struct Fleet<'a> {
     session: &'a BenchSession,
     wait: Duration,
     /// The numbers of the nodes that live.
     nodes: Vec<usize>,
-    leader: usize,
-    /// For the connections to the leader, so that their end is no error of the run.
-    leader_tally: Arc<CallCounters>,
+    /// The running clients, by their numbers.
     clients: BTreeMap<u32, FleetClient>,
-    running: Arc<RunningClients>,
+    generators: Vec<GeneratorProcess>,
+    /// The last report of each generator.
+    reports: Vec<GeneratorReport>,
     figures: Vec<(String, f64)>,
-}
-
-struct FleetClient {
-    role: ClientRole,
-    lists: Arc<HeldLists>,
-    node: usize,
-    connection: Option<NacosClient>,
+    /// For how long the nodes held their locks in all phases so far. Not a number if they do not say.
+    lock_seconds: f64,
 }
 
 /// The measurements at the start of a phase.
 struct PhaseStart {
     name: &'static str,
     meter: ResourceMeter,
-    bytes: u64,
+    totals: Totals,
+}
+
+/// Counters that only grow. The difference of two readings describes a phase.
+struct Totals {
+    lists: f64,
+    plain_bytes: f64,
+    wire_bytes: f64,
+    lock_seconds: f64,
 }
 
 impl<'a> Fleet<'a> {
-    fn new(session: &'a BenchSession, wait: Duration, leader: usize) -> Self {
-        Self {
+    /// Starts as many generators as the clients need.
+    fn new(session: &'a BenchSession, args: &FleetWorkload) -> Result<Self> {
+        let count = args.clients.div_ceil(CLIENTS_PER_GENERATOR);
+        Ok(Self {
             session,
-            wait,
-            nodes: (0..NODES).collect(),
-            leader,
-            leader_tally: Arc::default(),
+            wait: args.wait,
+            nodes: (0..session.target.size()).collect(),
             clients: BTreeMap::new(),
-            running: Arc::default(),
+            generators: (0..count).map(|_| GeneratorProcess::start(&session.target)).collect::<Result<_>>()?,
+            reports: Vec::new(),
             figures: Vec::new(),
-        }
+            lock_seconds: 0.0,
+        })
     }
 
     /// The numbers of the clients for which `matches` is true.
     fn numbers(&self, matches: impl Fn(&FleetClient) -> bool) -> Vec<u32> {
-        self.clients.iter().filter(|(_, client)| matches(client)).map(|(number, _)| *number).collect()
+        self.clients.values().filter(|client| matches(client)).map(|client| client.number).collect()
     }
 
-    /// Adds a client for each role, without connecting it, and returns the numbers of the new clients. They count as
-    /// running from now on, so a list is only right if it has their instances.
-    fn launch(&mut self, roles: Vec<ClientRole>) -> Vec<u32> {
-        let first = self.clients.last_key_value().map_or(0, |(last, _)| last + 1);
-        let add = |(number, role): (u32, ClientRole)| {
-            self.running.0.write().entry(self.session.service(role.publishes).into()).or_default().insert(number);
-            let lists = Arc::new(HeldLists::new(self.running.clone(), self.session.tally.clone()));
-            self.clients.insert(number, FleetClient { role, lists, node: 0, connection: None });
-            number
-        };
-        (first..).zip(roles).map(add).collect()
-    }
-
-    /// Removes a client from the fleet, which closes its connection. The client first stops counting as running, so
-    /// that the removal of its instance is no error.
-    fn stop(&mut self, number: u32) {
-        let client = &self.clients[&number];
-        self.running.0.write().entry(self.session.service(client.role.publishes).into()).or_default().remove(&number);
-        self.clients.remove(&number);
-    }
-
-    /// Spreads the clients with these `numbers` over the living nodes, where each connects and registers its instance.
-    /// When all have registered, they subscribe. Fails at the first error.
-    async fn connect(&mut self, numbers: Vec<u32>) -> Result<()> {
-        let register = |(turn, number): (usize, u32)| {
-            let client = &self.clients[&number];
-            let node = self.nodes[turn % self.nodes.len()];
-            let tally = if node == self.leader { &self.leader_tally } else { &self.session.tally }.clone();
-            let address = self.session.target.node(node).address.clone();
-            let lists = client.lists.clone();
-            let service = self.session.service(client.role.publishes);
-            async move {
-                let connection = NacosClient::connect(&address, tally.clone(), on_push(lists, tally)).await?;
-                let instance = ClientInstance::new(number as usize, 8080, number.into()).padded(METADATA_BYTES);
-                connection.register(&service, &instance).await?;
-                Ok((number, node, connection))
-            }
-        };
-        let registered = self.run_all(numbers.into_iter().enumerate().map(register)).await?;
-        let subscribe = |(number, node, connection): (u32, usize, NacosClient)| {
-            let FleetClient { role, lists, .. } = &self.clients[&number];
-            let services: Vec<String> = role.subscribes.iter().map(|service| self.session.service(*service)).collect();
-            let lists = lists.clone();
-            async move {
-                for service in services {
-                    lists.offer(&connection.subscribe(&service).await?);
-                }
-                Ok((number, node, connection))
-            }
-        };
-        for (number, node, connection) in self.run_all(registered.into_iter().map(subscribe)).await? {
-            let client = self.clients.get_mut(&number).expect("it was launched");
-            client.node = node;
-            client.connection = Some(connection);
-        }
+    /// Lets all generators perform the same step, and waits for them.
+    async fn perform(&mut self, step: &Step) -> Result<()> {
+        self.reports = try_join_all(self.generators.iter_mut().map(|generator| generator.perform(step))).await?;
         Ok(())
     }
 
-    /// Runs `calls` as tasks, at most `STARTING_AT_ONCE` at a time, and returns their results in the order in which
-    /// they ended. Fails at the first error.
-    async fn run_all<T: Send + 'static>(
-        &self,
-        calls: impl Iterator<Item = impl Future<Output = Result<T, CallError>> + Send + 'static>,
-    ) -> Result<Vec<T>> {
-        let mut running = stream::iter(calls).map(tokio::spawn).buffer_unordered(STARTING_AT_ONCE);
-        let mut done = Vec::new();
-        while let Some(result) = running.next().await {
-            done.push(result.context("the task of a client panicked")??);
-            self.session.progress.inc(1);
-        }
-        Ok(done)
+    /// Starts a new client for each role. They count as running from now on, so a list is only right if it has their
+    /// instances.
+    async fn launch(&mut self, roles: Vec<ClientRole>) -> Result<()> {
+        let first = self.clients.last_key_value().map_or(0, |(last, _)| last + 1);
+        let roles: Vec<(u32, ClientRole)> = (first..).zip(roles).collect();
+        self.perform(&Step::Start(roles.iter().map(|(number, role)| (*number, role.publishes)).collect())).await?;
+        self.connect(roles).await
     }
 
-    /// Waits until the lists of each client have exactly the instances of the running clients. Each client that still
-    /// has a wrong list after `--wait` is counted as lost, which makes the run fail.
-    async fn converge(&self) {
-        let until = Instant::now() + self.wait;
-        for client in self.clients.values() {
-            while let Some(service) = client.lists.outdated() {
-                if Instant::now() >= until {
-                    self.session.tally.lost(&format!("{service}: a subscriber has a wrong list after {:?}", self.wait));
-                    break;
-                }
-                time::sleep(POLL).await;
-            }
+    /// Spreads clients over the living nodes, where each connects and registers its instance. When all have registered,
+    /// they subscribe. Fails at the first error.
+    async fn connect(&mut self, roles: Vec<(u32, ClientRole)>) -> Result<()> {
+        let mut shares = vec![Vec::new(); self.generators.len()];
+        for ((number, role), node) in roles.into_iter().zip(self.nodes.iter().cycle()) {
+            let client = FleetClient { number, role, node: *node };
+            // A client stays in its process when it reconnects, because it keeps its lists.
+            shares[number as usize % self.generators.len()].push(client.clone());
+            self.clients.insert(number, client);
         }
+        let steps: Vec<Step> = shares.into_iter().map(Step::Register).collect();
+        try_join_all(self.generators.iter_mut().zip(&steps).map(|(generator, step)| generator.perform(step))).await?;
+        self.perform(&Step::Subscribe).await
     }
 
-    /// Adds the distinct failures so far on connections to the leader to the errors of the run. Call it just before the
-    /// leader is killed, because later failures there are expected.
-    fn count_leader_failures(&self) {
-        for note in &self.leader_tally.notes() {
-            self.session.tally.error(note);
-        }
+    /// Ends clients. They first stop counting as running in all processes, so that the removal of their instances is no
+    /// error.
+    async fn stop(&mut self, numbers: &[u32]) -> Result<()> {
+        let stopped = numbers.iter().filter_map(|number| self.clients.remove(number));
+        let stopped = stopped.map(|client| (client.number, client.role.publishes)).collect();
+        self.perform(&Step::Stop(stopped)).await?;
+        self.perform(&Step::Disconnect(numbers.to_vec())).await
+    }
+
+    /// Waits until the lists of each client have exactly the instances of the running clients.
+    async fn converge(&mut self) -> Result<()> {
+        self.perform(&Step::Converge { wait: self.wait }).await
     }
 
     /// The process ids of the nodes that have not been killed.
@@ -280,44 +253,54 @@ impl<'a> Fleet<'a> {
         self.nodes.iter().map(|node| self.session.target.pids[*node]).collect()
     }
 
-    /// The bytes of all responses and pushes that the clients have received so far.
-    fn received_bytes(&self) -> u64 {
-        [self.session.tally.counts(), self.leader_tally.counts()]
-            .iter()
-            .map(|all| all.reply_bytes + all.push_bytes)
-            .sum()
+    /// What the clients have received until their last step, and for how long the living nodes have held their locks.
+    async fn totals(&self) -> Totals {
+        let mut lock_seconds = 0.0;
+        for node in &self.nodes {
+            lock_seconds += self.session.metric(*node, "roster_lock_held_seconds").await.unwrap_or(f64::NAN);
+        }
+        let sum = |count: fn(&GeneratorReport) -> u64| self.reports.iter().map(count).sum::<u64>() as f64;
+        Totals {
+            lists: sum(|report| report.lists),
+            plain_bytes: sum(|report| report.plain_bytes),
+            wire_bytes: sum(|report| report.wire_bytes),
+            lock_seconds,
+        }
     }
 
     /// Starts to measure a phase. Pass the result to [`Self::end`].
-    fn begin(&self, name: &'static str) -> Result<PhaseStart> {
+    async fn begin(&self, name: &'static str) -> Result<PhaseStart> {
         self.session.phase(name, 0);
-        Ok(PhaseStart { name, meter: ResourceMeter::start(&self.pids())?, bytes: self.received_bytes() })
+        Ok(PhaseStart { name, totals: self.totals().await, meter: ResourceMeter::start(&self.pids())? })
     }
 
     /// Waits until all lists are right, and records the duration, CPU time, traffic and peak memory of the phase.
     async fn end(&mut self, phase: &PhaseStart) -> Result<()> {
-        self.converge().await;
+        self.converge().await?;
         let usage = phase.meter.read();
+        let totals = self.totals().await;
         let mut peak = 0;
         for pid in self.pids() {
             peak = peak.max(ProcessStats::take(pid).context("a node has ended")?.peak_resident_bytes);
         }
         say(format_args!("{}: {:.1} s", phase.name, usage.elapsed.as_secs_f64()));
+        let cpu_seconds = usage.cpu.unwrap_or_default().as_secs_f64();
+        let lists = totals.lists - phase.totals.lists;
+        let wire_bytes = totals.wire_bytes - phase.totals.wire_bytes;
+        let lock_seconds = totals.lock_seconds - phase.totals.lock_seconds;
+        self.lock_seconds += lock_seconds;
         let figures = [
             ("seconds", usage.elapsed.as_secs_f64()),
-            ("server_cpu_seconds", usage.cpu.unwrap_or_default().as_secs_f64()),
-            ("received_bytes", (self.received_bytes() - phase.bytes) as f64),
+            ("server_cpu_seconds", cpu_seconds),
+            ("lock_seconds", lock_seconds),
+            ("lists", lists),
+            ("plain_bytes", totals.plain_bytes - phase.totals.plain_bytes),
+            ("wire_bytes", wire_bytes),
+            ("wire_bytes_per_list", per(wire_bytes, lists)),
+            ("server_cpu_per_list_us", per(cpu_seconds * 1e6, lists)),
             ("peak_node_rss_bytes", peak as f64),
         ];
         self.figures.extend(figures.map(|(name, value)| (format!("{}_{name}", phase.name), value)));
         Ok(())
     }
-}
-
-/// The callback that checks each push and stores it in the lists of a client.
-fn on_push(lists: Arc<HeldLists>, tally: Arc<CallCounters>) -> PushCallback {
-    Arc::new(move |push| match push.view() {
-        Ok(list) => lists.offer(&list),
-        Err(error) => tally.wrong(&format!("cannot parse a push: {error}")),
-    })
 }

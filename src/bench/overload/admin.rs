@@ -76,6 +76,7 @@ impl AdminClient {
                 uri: format!("http://{host}:{}", port + GRPC_OFFSET),
                 timeout: TIMEOUT,
                 token: token.clone(),
+                accepts_gzip: true,
             })
         };
         self.nodes.iter().map(endpoint).collect()

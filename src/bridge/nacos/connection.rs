@@ -34,8 +34,12 @@ impl NacosConnection {
         let main = &server.remote.url;
         let url = ServerUrl { is_tls: server.grpc_tls, port: main.port.saturating_add(GRPC_OFFSET), ..main.clone() };
         let remote = &server.remote;
-        let channel =
-            NacosChannel { channel: remote.channel(&url).await?, timeout: TIMEOUT, max_message_bytes: RESPONSE_BYTES };
+        let channel = NacosChannel {
+            channel: remote.channel(&url).await?,
+            timeout: TIMEOUT,
+            max_message_bytes: RESPONSE_BYTES,
+            accepts_gzip: false,
+        };
         let options = HandshakeOptions {
             client_version: format!("{AGENT}:v{}", env!("CARGO_PKG_VERSION")),
             token: remote.token().await?,

@@ -1,6 +1,8 @@
 //! The JSON messages of the load generator: requests that every Nacos server understands, and the parts of responses
 //! that the workloads check.
 
+use std::collections::BTreeMap;
+
 use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
 
@@ -32,8 +34,9 @@ pub struct InstanceMetadata {
     zone: &'static str,
     /// A decimal number that the workload changes with each update.
     pub version: CompactString,
-    #[serde(skip_serializing_if = "String::is_empty")]
-    padding: String,
+    /// Further entries, such as those that a framework adds.
+    #[serde(flatten)]
+    pub other: BTreeMap<&'static str, String>,
 }
 
 impl ClientInstance {
@@ -53,16 +56,9 @@ impl ClientInstance {
             metadata: InstanceMetadata {
                 zone: "a",
                 version: compact_str::format_compact!("{version}"),
-
-                padding: String::new(),
+                other: BTreeMap::new(),
             },
         }
-    }
-
-    /// Adds a metadata entry with `bytes` filler characters, so that a workload can choose the size of its instances.
-    pub fn padded(mut self, bytes: usize) -> Self {
-        self.metadata.padding = "x".repeat(bytes);
-        self
     }
 
     /// This instance as it must appear in a list from the server, for comparisons with responses and pushes.

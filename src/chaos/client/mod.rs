@@ -10,6 +10,7 @@ mod stream;
 mod tally;
 
 use std::{
+    io,
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
@@ -18,17 +19,20 @@ use std::{
 };
 
 use bytes::Bytes;
+use hyper_util::rt::TokioIo;
 use roster_model::limits;
 use roster_net::nacos::{HandshakeOptions, NacosChannel, PushStream, ServerRequest};
-use tokio::{task::JoinHandle, time};
-use tonic::transport::Endpoint;
+use tokio::{net::TcpStream, task::JoinHandle, time};
+use tokio_util::io::InspectReader;
+use tonic::transport::{Endpoint, Uri};
+use tower::service_fn;
 
 use self::message::{ClientAction, ServerResponse};
 pub use self::{
     flood::flood,
     message::{ClientInstance, ListedInstance, ListedService},
     stream::{PushCallback, ReceivedPush, ignore_pushes},
-    tally::{CallCounters, CallError},
+    tally::{CallCounters, CallError, TrafficCounts},
 };
 
 pub(crate) const AGENT: &str = concat!("Roster-Bench:v", env!("CARGO_PKG_VERSION"));
@@ -47,6 +51,8 @@ pub struct ServerEndpoint {
     pub timeout: Duration,
     /// The token of a login, which all requests carry.
     pub token: Option<String>,
+    /// Whether clients announce that they can decode gzip.
+    pub accepts_gzip: bool,
 }
 
 /// A client that is connected and set up. The server removes its instances and subscriptions when it is dropped.
@@ -89,11 +95,17 @@ impl NacosClient {
     ) -> Result<Self, CallError> {
         let endpoint = Endpoint::from_shared(address.uri.clone())
             .map_err(|error| CallError::Failed(format!("{}: {error}", address.uri)))?;
-        let channel = endpoint.connect_timeout(address.timeout).connect().await;
+        let counters = Arc::clone(&tally);
+        let connector = service_fn(move |uri| connect_counted(uri, Arc::clone(&counters)));
+        let channel = endpoint.connect_timeout(address.timeout).connect_with_connector(connector).await;
         let channel =
             channel.map_err(|error| CallError::Failed(format!("connect to {}: {}", address.uri, chain(error))))?;
-        let channel =
-            NacosChannel { channel, timeout: address.timeout, max_message_bytes: limits::LARGE_CLIENT_MESSAGE_BYTES };
+        let channel = NacosChannel {
+            channel,
+            timeout: address.timeout,
+            max_message_bytes: limits::LARGE_CLIENT_MESSAGE_BYTES,
+            accepts_gzip: address.accepts_gzip,
+        };
         let calls = Arc::new(UnaryCalls {
             channel: channel.clone(),
             token: address.token.clone(),
@@ -225,6 +237,16 @@ impl UnaryCalls {
             }
         }
     }
+}
+
+/// Opens the socket of a client. `tally` counts the bytes that arrive on it, as they are on the wire.
+async fn connect_counted(
+    uri: Uri,
+    tally: Arc<CallCounters>,
+) -> io::Result<TokioIo<InspectReader<TcpStream, impl FnMut(&[u8])>>> {
+    let socket = TcpStream::connect(uri.authority().map_or("", |authority| authority.as_str())).await?;
+    socket.set_nodelay(true)?;
+    Ok(TokioIo::new(InspectReader::new(socket, move |bytes: &[u8]| tally.received(bytes.len()))))
 }
 
 /// Parses a response. A refusal is a failed call, and a response of another type is a wrong answer.

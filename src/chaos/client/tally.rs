@@ -39,6 +39,7 @@ pub struct CallCounters {
     reply_bytes: AtomicU64,
     pushes: AtomicU64,
     push_bytes: AtomicU64,
+    wire_bytes: AtomicU64,
     /// Refused HTTP requests by status.
     refused: Mutex<BTreeMap<u16, u64>>,
     notes: Mutex<Vec<String>>,
@@ -47,10 +48,16 @@ pub struct CallCounters {
 /// The counters at one moment.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct TrafficCounts {
+    /// Responses to calls.
     pub replies: u64,
+    /// The bytes of their JSON, without compression.
     pub reply_bytes: u64,
+    /// Pushes of lists.
     pub pushes: u64,
+    /// The bytes of their messages, without compression.
     pub push_bytes: u64,
+    /// All bytes that gRPC clients have read from their sockets, with compression and with the frames of HTTP/2.
+    pub wire_bytes: u64,
 }
 
 impl TrafficCounts {
@@ -61,6 +68,7 @@ impl TrafficCounts {
             reply_bytes: self.reply_bytes - earlier.reply_bytes,
             pushes: self.pushes - earlier.pushes,
             push_bytes: self.push_bytes - earlier.push_bytes,
+            wire_bytes: self.wire_bytes - earlier.wire_bytes,
         }
     }
 }
@@ -108,6 +116,11 @@ impl CallCounters {
         self.push_bytes.fetch_add(bytes as u64, Relaxed);
     }
 
+    /// Counts bytes that were read from a socket.
+    pub(crate) fn received(&self, bytes: usize) {
+        self.wire_bytes.fetch_add(bytes as u64, Relaxed);
+    }
+
     /// The traffic so far.
     pub fn counts(&self) -> TrafficCounts {
         TrafficCounts {
@@ -115,6 +128,7 @@ impl CallCounters {
             reply_bytes: self.reply_bytes.load(Relaxed),
             pushes: self.pushes.load(Relaxed),
             push_bytes: self.push_bytes.load(Relaxed),
+            wire_bytes: self.wire_bytes.load(Relaxed),
         }
     }
 

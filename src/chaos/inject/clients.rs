@@ -191,5 +191,5 @@ async fn relay(node: &ServerEndpoint, frozen: CancellationToken) -> io::Result<S
             () = responses => {}
         }
     });
-    Ok(ServerEndpoint { uri, timeout: CALL_TIMEOUT, token: None })
+    Ok(ServerEndpoint { uri, timeout: CALL_TIMEOUT, token: None, accepts_gzip: true })
 }

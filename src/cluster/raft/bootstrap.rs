@@ -166,7 +166,9 @@ impl Group {
                 return BootstrapStep::Wait("this node was added to the group and waits for the leader".into());
             }
             let needed = ClusterVersion::NON_VOTERS;
-            if self.bootstrap.suffrage.is_non_voter() && answers.iter().all(|other| other.version < needed) {
+            // A node that replaces a member gets the suffrage of that member, whatever its settings say.
+            let is_new = member.addresses.iter().all(|address| *address != own_address);
+            if is_new && self.bootstrap.suffrage.is_non_voter() && answers.iter().all(|other| other.version < needed) {
                 // The leader may run an older release, which would try to make this node a voter.
                 return BootstrapStep::Wait(format!(
                     "non-voters need cluster version {needed}, which {} does not have yet; finish the upgrade of the cluster",
@@ -311,15 +313,9 @@ impl Group {
     }
 
     /// Stores the identity that a member of the group assigns to this new node. Returns the reason for refusing if
-    /// `disk_id` is not this node's, or if the node is starting, broken, removed, or has data as another member. A
-    /// node that was started as a non-voter also refuses the `suffrage` of a voter, which older releases always assign.
-    /// An error of the disk is only logged, because the sender repeats the request.
-    pub(super) async fn accept_identity(
-        &self,
-        disk_id: NodeId,
-        identity: MemberIdentity,
-        suffrage: Suffrage,
-    ) -> Result<(), String> {
+    /// `disk_id` is not this node's, or if the node is starting, broken, removed, or has data as another member. An
+    /// error of the disk is only logged, because the sender repeats the request.
+    pub(super) async fn accept_identity(&self, disk_id: NodeId, identity: MemberIdentity) -> Result<(), String> {
         if disk_id != self.disk_id {
             return Err("another node is at this address now".into());
         }
@@ -334,9 +330,6 @@ impl Group {
             Participation::Removed => {
                 return Err("this node was removed; it needs a new data directory to join again".into());
             }
-        }
-        if self.bootstrap.suffrage.is_non_voter() && suffrage.is_voter() {
-            return Err("this node was started as a non-voter, and does not join as a voter".into());
         }
         // The caller may give up while the disk works. Then the identity would be stored, and raft would never hear of
         // it.

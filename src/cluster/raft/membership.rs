@@ -156,8 +156,8 @@ impl Group {
         up.map(|peer| peer.listed_address.clone()).collect()
     }
 
-    /// As the leader: adds the node at `address` as a learner, in place of any former member at that address. It stays a
-    /// non-voter if it asks for that, or if the former member was one. Otherwise it becomes a voter when it has the log.
+    /// As the leader: adds the node at `address` as a learner, in place of any former member at that address. It gets
+    /// the suffrage of the former member, or else the one that it asks for. A voter gets its vote when it has the log.
     /// Returns the id of the new member.
     async fn join(
         &self,
@@ -186,15 +186,17 @@ impl Group {
                 tracing::info!(address, old, "replacing the non-voter at this address: its directory was emptied");
                 (running.replace_non_voter(old, member).await?, Suffrage::NonVoter)
             }
-            other => {
+            Some((old, _)) => {
+                self.check_quorum_without(running, old).await?;
+                tracing::info!(address, old, "removing the old member at this address: its directory was emptied");
+                running.remove(old).await?;
+                (running.add(RaftMember { suffrage: Suffrage::Voter, ..member }).await?, Suffrage::Voter)
+            }
+            None => {
                 if suffrage.is_non_voter() {
                     running.check_version_for_non_voters()?;
                 }
-                if let Some((old, _)) = other {
-                    self.check_quorum_without(running, old).await?;
-                    tracing::info!(address, old, "removing the old member at this address: its directory was emptied");
-                    running.remove(old).await?;
-                } else if running.members().nodes().count() >= CLUSTER_SIZE {
+                if running.members().nodes().count() >= CLUSTER_SIZE {
                     return Err(format!("a cluster has at most {CLUSTER_SIZE} members; remove one first").into());
                 }
                 (running.add(member).await?, suffrage)

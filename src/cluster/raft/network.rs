@@ -132,11 +132,7 @@ impl MemberConnection {
 
     /// Sends a new member its group id and member id, without which it refuses Raft requests. A failure is only logged.
     async fn assign_identity(&mut self) {
-        let request = proto::AssignRequest {
-            identity: self.target(),
-            node: Some(encode_node(self.member.node)),
-            non_voter: self.member.suffrage.is_non_voter(),
-        };
+        let request = proto::AssignRequest { identity: self.target(), node: Some(encode_node(self.member.node)) };
         let assign = |mut client: MemberClient| async move { client.assign(request).await };
         match self.control.hedged(&self.member.address, assign).await {
             Ok(proto::AssignAnswer { refused }) => {

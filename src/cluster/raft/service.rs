@@ -7,7 +7,7 @@ use std::{sync::Arc, time::Duration};
 
 use futures_util::{TryStreamExt, stream::BoxStream};
 use openraft::raft::{AppendEntriesRequest, AppendError, TransferLeaderError, TransferLeaderRequest, VoteRequest};
-use roster_model::{NodeId, Suffrage, limits::OPERATION_TIMEOUT};
+use roster_model::{NodeId, limits::OPERATION_TIMEOUT};
 use roster_net::grpc::raft_server::{Raft, RaftServer};
 use roster_wire::{
     peer::{MessageError, decode_node, encode_node},
@@ -114,8 +114,7 @@ impl Raft for RaftService {
         let request = request.into_inner();
         let identity = MemberIdentity::decode(request.identity).map_err(invalid_message)?;
         let node: NodeId = decode_node(request.node.ok_or(MessageError::Missing("a node")).map_err(invalid_message)?);
-        let suffrage = Suffrage::from_non_voter(request.non_voter);
-        let refused = self.0.accept_identity(node, identity, suffrage).await.err().unwrap_or_default();
+        let refused = self.0.accept_identity(node, identity).await.err().unwrap_or_default();
         Ok(Response::new(proto::AssignAnswer { refused }))
     }
 

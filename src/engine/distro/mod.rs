@@ -17,7 +17,6 @@ mod digest;
 #[cfg(test)]
 mod distro_test;
 mod handover;
-mod hash_index;
 mod journal;
 mod lease;
 mod ownership;

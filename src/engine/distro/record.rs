@@ -1,7 +1,8 @@
 //! The replication metadata of each publication: its owner and version, or its tombstone.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, hash::BuildHasher as _, sync::Arc};
 
+use foldhash::quality::FixedState;
 use roster_model::{HybridTime, Incarnation, PublicationId, SteadyTime, Version, limits};
 use roster_wire::peer::{Bucket, DIGEST_BUCKETS};
 
@@ -9,11 +10,10 @@ pub(super) use crate::distro::progress::RecordNo;
 use crate::{
     distro::{
         digest::{DigestTable, bucket, hash_id},
-        hash_index::{HashIndex, hash_location},
         journal::DirtyRecords,
     },
     registry::{ClientNo, ServiceNo},
-    task::Slots,
+    task::{HashIndex, Slots},
 };
 
 /// Where a publication is in the registry.
@@ -106,9 +106,9 @@ fn set_hash(owners: &mut Owners, record: &mut PublicationRecord, hash: Option<u6
 pub(super) struct RecordTable {
     all: Slots<PublicationRecord>,
     /// By the hash of the id. Each part is one bucket of the digest.
-    by_id: HashIndex,
+    by_id: HashIndex<RecordNo>,
     /// All records but tombstones, by the hash of the location.
-    by_location: HashIndex,
+    by_location: HashIndex<RecordNo>,
     owners: Owners,
     /// Records with a location.
     living: usize,
@@ -288,4 +288,10 @@ impl RecordTable {
         let found = (self.by_id.len(), self.by_location.len());
         assert_eq!(found, (self.all.count(), self.living()), "nothing else is found");
     }
+}
+
+/// The hash of a service number and a client number, by which the index finds the record of a publication in the
+/// registry.
+fn hash_location(location: Location) -> u64 {
+    FixedState::default().hash_one(location)
 }

@@ -16,7 +16,13 @@ fn subscribe(nodes: &mut Nodes, client: &str) {
     nodes.handle(0, Input::Connect(client.into(), Attributes::default()));
     nodes.handle(
         0,
-        Input::Subscribe { client: client.into(), service: key("idle"), clusters: "".into(), app: "".into() },
+        Input::Subscribe {
+            client: client.into(),
+            service: key("idle"),
+            clusters: "".into(),
+            app: "".into(),
+            compression: Default::default(),
+        },
     );
 }
 

@@ -10,7 +10,16 @@ fn changed(node_of_slow: usize, changes: u16) -> Nodes {
     for (index, client) in [(0, "fast"), (node_of_slow, "slow")] {
         nodes.handle(index, Input::Connect(client.into(), Attributes::default()));
         let (clusters, app) = Default::default();
-        nodes.handle(index, Input::Subscribe { client: client.into(), service: key("s"), clusters, app });
+        nodes.handle(
+            index,
+            Input::Subscribe {
+                client: client.into(),
+                service: key("s"),
+                clusters,
+                app,
+                compression: Default::default(),
+            },
+        );
         nodes.pass(500);
         ack(&mut nodes, index, client);
     }

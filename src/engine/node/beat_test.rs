@@ -38,6 +38,7 @@ impl Scene {
             service: key("s"),
             clusters: "".into(),
             app: "".into(),
+            compression: Default::default(),
         });
         scene
     }

@@ -233,7 +233,16 @@ fn the_instances_of_dead_clients_go_before_their_subscriptions() {
         nodes.publish(0, &proxied(port), "s", port);
         for service in 0..10 * limits::REMOVED_AT_ONCE {
             let (client, service) = (proxied(port).as_str().into(), key(&format!("other-{service}")));
-            nodes.handle(0, Input::Subscribe { client, service, clusters: "".into(), app: "".into() });
+            nodes.handle(
+                0,
+                Input::Subscribe {
+                    client,
+                    service,
+                    clusters: "".into(),
+                    app: "".into(),
+                    compression: Default::default(),
+                },
+            );
         }
     }
     (1..=20).for_each(|port| close(&mut nodes, 0, port, CloseReason::TransportBroke));

@@ -73,7 +73,13 @@ impl Scene {
 
     fn subscribe(&mut self, client: &str) {
         self.handle(Input::Connect(client.into(), Attributes::default()));
-        self.handle(Input::Subscribe { client: client.into(), service: orders(), clusters: "".into(), app: "".into() });
+        self.handle(Input::Subscribe {
+            client: client.into(),
+            service: orders(),
+            clusters: "".into(),
+            app: "".into(),
+            compression: Default::default(),
+        });
     }
 
     /// The pushes of the next 300 milliseconds.

@@ -398,7 +398,13 @@ impl World {
 
     fn subscribe(&mut self, client: u8, service: u8, filter: usize) {
         let clusters = FILTERS[filter].into();
-        let input = Input::Subscribe { client: id(client), service: key(service), clusters, app: "".into() };
+        let input = Input::Subscribe {
+            client: id(client),
+            service: key(service),
+            clusters,
+            app: "".into(),
+            compression: Default::default(),
+        };
         if let Some(shown) = self.view(service, filter, false, input) {
             let subscriber = self.subscriber(client);
             subscriber.sent(service, filter, shown.0);

@@ -65,7 +65,13 @@ impl World {
         for reader in 0..READERS {
             let client = ClientId::from(format!("reader-{reader}").as_str());
             world.handle(Input::Connect(client.clone(), Attributes::default()));
-            world.handle(Input::Subscribe { client, service: key(reader), clusters: "".into(), app: "".into() });
+            world.handle(Input::Subscribe {
+                client,
+                service: key(reader),
+                clusters: "".into(),
+                app: "".into(),
+                compression: Default::default(),
+            });
         }
         world.join(instances);
         world

@@ -9,7 +9,7 @@ use roster_model::{
     SteadyTime, Suffrage, Switch, Tick, WatchedName,
 };
 use roster_wire::{
-    ListenContext,
+    Compression, ListenContext,
     peer::{JournalTime, Message},
 };
 
@@ -44,6 +44,8 @@ pub enum Input {
         clusters: CompactString,
         /// The application, if the client names it only here.
         app: CompactString,
+        /// What the client accepts on its stream of pushes.
+        compression: Compression,
     },
     /// A client that is reached over UDP asks for a list, and subscribes for some time. The client is added with its first
     /// poll, and removed with its last subscription if it publishes nothing.
@@ -74,6 +76,9 @@ pub enum Input {
     FindExpired { after: Option<ServiceNo> },
     /// Whether this node may lack changes that Raft committed while it was away.
     Recovering(bool),
+    /// Whether this node may connect to the other members. A starting node does that only when it has read them from its
+    /// store, and `loading_limit` counts from then.
+    Dialing(bool),
     /// This node cannot vouch for its persistent data, for this reason. It refuses to answer from it until the next `Recovering`.
     Unavailable(Arc<str>),
     /// A subscriber answered a push. Without a number it is the oldest that has no answer yet.

@@ -16,6 +16,8 @@ pub(super) struct Loading {
     pub(super) until: Option<Tick>,
     /// Until then the node also waits for unreachable members, because they may be starting at the same time.
     grace_until: Tick,
+    /// Whether the node may connect to the others. Until then it cannot ask for their data, so loading does not end.
+    is_dialing: bool,
 
     /// None once the journal is replayed. Digests wait for that, or a member would believe too early that it has all of
     /// this node's data.
@@ -36,11 +38,23 @@ impl Loading {
     /// The state at the start of a node that serves at `until` at the latest. `None` sets no limit yet, for a node that
     /// waits to be admitted to a cluster.
     pub(super) fn new(until: Option<Tick>, now: Tick) -> Self {
-        Self { until, grace_until: now, journal: None }
+        Self { until, grace_until: now, is_dialing: true, journal: None }
     }
 }
 
 impl Node {
+    /// Records whether the node may connect to the other members. When it begins to, its waits for them start anew.
+    pub(super) fn set_dialing(&mut self, now: Tick, is_dialing: bool) {
+        let Some(loading) = &mut self.loading else { return };
+        loading.is_dialing = is_dialing;
+        if is_dialing {
+            loading.until = loading.until.map(|_| now + self.loading_limit);
+            if loading.journal.is_some() {
+                loading.grace_until = now + limits::TOGETHER_MILLIS;
+            }
+        }
+    }
+
     /// Takes a batch of states from the journal. A single node applies them at once. A member of a cluster keeps them
     /// until it has the data of the others, which may be newer.
     ///
@@ -148,7 +162,9 @@ impl Node {
     /// did serve, and only the network of this node is late. So a silent member is awaited for the first half of
     /// `loading_limit`. The second half is left for exchanging journals with the other starting nodes.
     fn may_replay_journal(&self, now: Tick) -> bool {
-        let Some(Loading { until, grace_until, journal: Some(journal) }) = &self.loading else { return false };
+        let Some(Loading { until, grace_until, is_dialing: true, journal: Some(journal) }) = &self.loading else {
+            return false;
+        };
         let awaits_silent = !self.others_serve() && until.is_none_or(|until| now + self.loading_limit / 2 < until);
         let is_absent = |member: &Member| {
             if awaits_silent { self.members.can_serve_without(member) } else { member.is_unreachable() }
@@ -209,14 +225,14 @@ impl Node {
     }
 
     /// When loading can end if nothing else arrives: at once if the digests of all members have matched, after a short
-    /// wait if the remaining members can be left out, and otherwise at the limit. None if the node serves or waits to
-    /// be admitted.
+    /// wait if the remaining members can be left out, and otherwise at the limit. None if the node serves, waits to be
+    /// admitted, or may not connect to the others yet.
     pub(super) fn loading_due(&self) -> Option<Tick> {
         let loading = self.loading.as_ref()?;
         if loading.journal.as_ref().is_some_and(|journal| journal.is_replaying) {
             return Some(Tick(0));
         }
-        let until = loading.until?;
+        let until = loading.until.filter(|_| loading.is_dialing)?;
         if self.members.is_list_incomplete() {
             // Members leave the publications of reachable owners to those, so the unknown ones are missing here.
             return Some(until);

@@ -245,3 +245,15 @@ fn a_pause_does_not_count_towards_the_loading_limit() {
     let took = until_served(&mut nodes);
     assert!(took.abs_diff(SETTINGS.loading_limit - 5_000) <= limits::MIN_PAUSE_MILLIS, "{took}");
 }
+
+/// Reading a large Raft store may take longer than `loading_limit`.
+#[test]
+fn the_limit_of_loading_counts_from_when_the_node_begins_to_dial() {
+    let (mut nodes, _) = served();
+    start_without(&mut nodes, &[1, 2]);
+    nodes.handle(0, Input::Dialing(false));
+    nodes.pass(2 * SETTINGS.loading_limit);
+    assert_eq!(nodes.cluster(0).phase, Phase::Loading);
+    nodes.handle(0, Input::Dialing(true));
+    assert!(until_served(&mut nodes) >= SETTINGS.loading_limit);
+}

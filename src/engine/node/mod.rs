@@ -71,7 +71,7 @@ mod self_preservation;
 mod steps_test;
 mod subscribe;
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use compact_str::CompactString;
 pub use error::NodeError;
@@ -177,8 +177,10 @@ pub struct Stats {
     pub held_back: u64,
     /// Changes of the registry, in the order of the variants of [`Change`].
     pub changes: [u64; Change::VARIANTS.len()],
-    /// The longest time that the node's lock was held, in microseconds. The runtime sets it.
-    pub longest_hold: u64,
+    /// The longest time that the node's lock was held. The runtime sets it.
+    pub longest_hold: Duration,
+    /// The sum of all times that the node's lock was held. The runtime sets it.
+    pub total_hold: Duration,
 }
 
 /// The whole state of one node: the registry, and the parts that replicate, push and expire its content.
@@ -273,8 +275,8 @@ impl Node {
         match input {
             Input::Write(write) => return self.write(now, write),
             Input::Forwarded { valid, write } => return self.forwarded(now, valid, write),
-            Input::Subscribe { client, service, clusters, app } => {
-                return self.subscribe(now, &client, &service, clusters, &app);
+            Input::Subscribe { client, service, clusters, app, compression } => {
+                return self.subscribe(now, &client, &service, clusters, &app, compression);
             }
             Input::Unsubscribe { client, service, clusters } => {
                 return self.unsubscribe(now, &client, &service, &clusters);
@@ -334,6 +336,7 @@ impl Node {
             Input::Switch(switch) => self.switch(|all| all.set(switch)),
             Input::Committed(changes) => self.committed(now, changes),
             Input::Recovering(recovering) => self.reader.set_refusal(recovering.then_some(NodeError::Recovering)),
+            Input::Dialing(is_dialing) => self.set_dialing(now.tick, is_dialing),
             Input::Unavailable(why) => self.reader.set_refusal(Some(NodeError::Unavailable(why))),
             Input::Probed { probe, result } => self.probed(now, probe, result),
             Input::CeilingStored(ceiling) => self.ceiling_stored(now, ceiling),
@@ -436,7 +439,8 @@ impl Node {
             copies: self.distro.replica_count(),
             held_back: self.preservation.held,
             changes: self.changes,
-            longest_hold: 0,
+            longest_hold: Duration::ZERO,
+            total_hold: Duration::ZERO,
         }
     }
 

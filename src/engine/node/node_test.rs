@@ -86,6 +86,7 @@ impl Scene {
             service: key(service),
             clusters: "".into(),
             app: "".into(),
+            compression: Default::default(),
         })
     }
 
@@ -274,7 +275,13 @@ fn refused_inputs_change_nothing() {
     let refused = [
         Input::write(client.clone(), key("new"), WriteOperation::Register(Published::One(instance(1)))),
         Input::write(client.clone(), service.clone(), WriteOperation::Deregister),
-        Input::Subscribe { client: client.clone(), service: key("new"), clusters: "".into(), app: "".into() },
+        Input::Subscribe {
+            client: client.clone(),
+            service: key("new"),
+            clusters: "".into(),
+            app: "".into(),
+            compression: Default::default(),
+        },
         Input::Unsubscribe { client: client.clone(), service, clusters: "".into() },
     ];
     for input in refused {

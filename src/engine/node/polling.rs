@@ -5,6 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use compact_str::CompactString;
 use roster_model::{Attributes, Cause, ClientId, ClusterFilter, Now, ServiceKey, Tick, limits};
+use roster_wire::Compression;
 
 use crate::{
     node::{Node, NodeError, Reply},
@@ -35,7 +36,8 @@ impl Node {
         let client = ClientId::reached_at(from);
         let filter = ClusterFilter::parse(&clusters);
         let selection = Selection { filter: filter.clone(), healthy_only, ..Selection::default() };
-        let subscriber = Subscriber { clusters, filter, attributes: Some(Box::new(attributes)) };
+        let subscriber =
+            Subscriber { clusters, filter, attributes: Some(Box::new(attributes)), compression: Compression::None };
         let is_same = |(service, client): &(ServiceNo, ClientNo)| {
             self.registry.subscriber(*service, *client).is_some_and(|known| known.subscriber == subscriber)
         };

@@ -12,7 +12,7 @@ use std::{
 use compact_str::CompactString;
 use parking_lot::RwLock;
 use roster_model::{ClientId, Millis, Namespace, Now, Origin, ServiceKey, SharedClock, Switches, Tick};
-use roster_wire::EncodedList;
+use roster_wire::{Compression, EncodedList};
 
 use crate::{
     acl::AccessRules,
@@ -47,16 +47,29 @@ pub type Namespaces = BTreeMap<CompactString, Namespace>;
 #[derive(Clone, Debug, Default)]
 pub struct ListSnapshot {
     /// None if the service does not exist.
-    pub(super) service: Option<(Arc<Service>, ServiceView)>,
-    pub(super) selection: Selection,
-    pub(super) stamp: Millis,
+    service: Option<(Arc<Service>, ServiceView)>,
+    selection: Selection,
+    stamp: Millis,
+    compression: Compression,
 }
 
 impl ListSnapshot {
-    /// Whether the list has more than `instances` instances and no cached encoding. Encoding it may then take too long
-    /// for an async task.
+    /// The list of `service`, or an empty one for `None`, without compression.
+    pub(super) fn new(service: Option<(Arc<Service>, ServiceView)>, selection: Selection, stamp: Millis) -> Self {
+        Self { service, selection, stamp, compression: Compression::None }
+    }
+
+    /// The same list for a reader that accepts this compression.
+    #[must_use]
+    pub fn with_compression(self, compression: Compression) -> Self {
+        Self { compression, ..self }
+    }
+
+    /// Whether the list has no cached encoding, and takes more work to encode than so many ordinary `instances`. That
+    /// may be too much for an async task.
     pub fn must_encode(&self, instances: usize) -> bool {
-        self.service.as_ref().is_some_and(|(service, view)| view.instances > instances && !service.is_encoded())
+        let Some((service, view)) = &self.service else { return false };
+        view.weight > instances && !service.is_encoded(view, &self.selection, self.compression)
     }
 }
 
@@ -233,15 +246,15 @@ impl Reader {
             Some((consumer, view)) => self.views.select_for(consumer, view, selection),
             None => selection,
         };
-        Ok(ListSnapshot { service, selection, stamp })
+        Ok(ListSnapshot::new(service, selection, stamp))
     }
 
     /// Encodes the instance list of a snapshot for a client, or takes the encoding from the cache, and adds the
     /// snapshot's timestamp. An unknown service gives an empty list. Fails if the list is longer than `max_bytes`.
     pub fn list(&self, now: Tick, snapshot: &ListSnapshot, max_bytes: usize) -> Result<EncodedList, NodeError> {
-        let ListSnapshot { service, selection, stamp } = snapshot;
+        let ListSnapshot { service, selection, stamp, compression } = snapshot;
         let encoded = match service {
-            Some((service, view)) => self.views.encoded(now, (service, view), selection, max_bytes)?,
+            Some((service, view)) => self.views.encoded(now, (service, view), selection, max_bytes, *compression)?,
             None => EncodedHosts::empty(),
         };
         Ok(encoded.stamped(*stamp, self.switches().push_cache()))

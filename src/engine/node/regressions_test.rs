@@ -235,7 +235,13 @@ fn a_list_is_pushed_again_if_a_member_was_silent_at_the_subscription() {
         nodes.publish(0, "client", "s", 80);
         nodes.handle(
             0,
-            Input::Subscribe { client: "client".into(), service: key("s"), clusters: "".into(), app: "".into() },
+            Input::Subscribe {
+                client: "client".into(),
+                service: key("s"),
+                clusters: "".into(),
+                app: "".into(),
+                compression: Default::default(),
+            },
         );
         for _ in 0..120 {
             nodes.pass(1_000);

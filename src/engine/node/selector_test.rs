@@ -54,7 +54,13 @@ impl Scene {
 
     fn subscribe(&mut self, client: &str) -> Vec<u16> {
         self.handle(Input::Connect(client.into(), Attributes::default()));
-        let input = Input::Subscribe { client: client.into(), service: orders(), clusters: "".into(), app: "".into() };
+        let input = Input::Subscribe {
+            client: client.into(),
+            service: orders(),
+            clusters: "".into(),
+            app: "".into(),
+            compression: Default::default(),
+        };
         let reply = self.handle(input);
         ports(&self.node.listed(self.now, reply).hosts)
     }

@@ -22,8 +22,9 @@ const SERVICES: usize = 2_000;
 const BATCH: usize = 100;
 /// Persistent instances, which are checked.
 const PERSISTENT: usize = 20_000;
-/// The most steps that one hold may take.
-const MOST: u64 = 20_000;
+/// The most steps that one hold may take. The largest is a message with 512 states of new clients. Each takes about 50
+/// steps, including the lookups of its client and its service. A hold that scans all instances would take 100,000.
+const MOST: u64 = 30_000;
 
 /// A node with two other members, whose holds are counted.
 struct Counted {
@@ -225,7 +226,13 @@ impl Counted {
         for number in 0..5_000 {
             let client = ClientId::from(format!("reader-{number}").as_str());
             self.handle(Input::Connect(client.clone(), Attributes::default()));
-            self.handle(Input::Subscribe { client, service: service(1), clusters: "".into(), app: "".into() });
+            self.handle(Input::Subscribe {
+                client,
+                service: service(1),
+                clusters: "".into(),
+                app: "".into(),
+                compression: Default::default(),
+            });
         }
         self.poll();
         self.publish(INSTANCES + 1, Published::One(*instance(1)));

@@ -2,6 +2,7 @@
 
 use compact_str::CompactString;
 use roster_model::{Attributes, Cause, ClientId, ClusterFilter, HybridTime, Now, ServiceKey};
+use roster_wire::Compression;
 
 use crate::{
     node::{ListSnapshot, Node, NodeError, Reply},
@@ -11,7 +12,7 @@ use crate::{
 impl Node {
     /// Subscribes a client to a service, replacing its previous subscription to it, and replies with the list.
     /// `clusters` is a comma-separated filter. A non-empty `app` overrides the client's application name for this
-    /// subscription. Fails if the client is disconnected or over its memory limit.
+    /// subscription. `compression` is that of its pushes. Fails if the client is disconnected or over its memory limit.
     ///
     /// If a member is silent or not yet in sync, it also plans a second push of the list. The client may come from that
     /// member, whose clock may be ahead, and would then ignore the first list.
@@ -22,13 +23,14 @@ impl Node {
         service: &ServiceKey,
         clusters: CompactString,
         app: &str,
+        compression: Compression,
     ) -> Result<Reply, NodeError> {
         let known = self.registry.client_no(client).map(|number| self.registry.client(number).attributes());
         let attributes = known.filter(|known| !app.is_empty() && known.app != app);
         let attributes = attributes.map(|known| Box::new(Attributes::new(&known.agent, app)));
         let filter = ClusterFilter::parse(&clusters);
         let selection = Selection { filter: filter.clone(), ..Selection::default() };
-        let subscriber = Subscriber { clusters, filter, attributes };
+        let subscriber = Subscriber { clusters, filter, attributes, compression };
         let (service, client) =
             self.change(now, Cause::Client, |registry| registry.subscribe(client, service, subscriber))?;
         if !self.members.are_all_current() {
@@ -52,7 +54,7 @@ impl Node {
         }
         let selection = Selection { filter: ClusterFilter::parse(clusters), ..Selection::default() };
         let (service, stamp) = self.registry.views().stamped(service, |floor| self.clock.lock().stamp(now, floor));
-        Ok(Reply::Snapshot(ListSnapshot { service, selection, stamp }))
+        Ok(Reply::Snapshot(ListSnapshot::new(service, selection, stamp)))
     }
 
     /// Removes a subscription. A client without a connection is removed with its last subscription, unless it publishes
@@ -84,6 +86,6 @@ impl Node {
         self.push.answered(service, client, stamp);
         let (service, view) = self.registry.shared(service);
         let selection = self.registry.views().select_for(&self.registry.client(client).id, &view, selection);
-        Reply::Snapshot(ListSnapshot { service: Some((service, view)), selection, stamp })
+        Reply::Snapshot(ListSnapshot::new(Some((service, view)), selection, stamp))
     }
 }

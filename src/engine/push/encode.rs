@@ -7,7 +7,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use roster_model::{Millis, Now, SharedClock, Tick, limits};
-use roster_wire::room_for_hosts;
+use roster_wire::{Compression, room_for_hosts};
 
 use crate::{
     push::{LargeList, Push, PushContent, PushEngine, PushNo, PushTask, ack_latency::Receipt, pace::Burst},
@@ -30,7 +30,7 @@ pub(super) struct ListSource {
     /// The stamp that its lists had at that moment.
     stamp: Millis,
     /// The lists of the last task.
-    lists: BTreeMap<Selection, ListResult>,
+    lists: BTreeMap<(Selection, Compression), ListResult>,
 }
 
 impl ListSource {
@@ -63,6 +63,9 @@ pub struct EncodedPushes {
     source: ListSource,
     burst: Burst,
     recipients: Recipients,
+    /// The clients whose turn it is.
+    clients: Vec<ClientNo>,
+    /// Those of them that were subscribers when `source` was taken. They are looked up outside the lock.
     subscribers: Vec<(ClientNo, Arc<Subscription>)>,
     /// The list of each subscriber, in the same order. Shorter than `subscribers` if [`TASK_BYTES`] was reached.
     lists: Vec<ListResult>,
@@ -70,24 +73,23 @@ pub struct EncodedPushes {
 
 impl EncodeTask {
     /// A task that encodes the lists of those `clients` that were subscribers when `source` was taken.
-    pub(super) fn new(source: ListSource, clients: &[ClientNo], burst: Burst, recipients: Recipients) -> Self {
-        // Whoever subscribed since then got a newer list in the response.
-        let subscription = |client: &ClientNo| Some((*client, source.view.subscribers.get(client)?.clone()));
-        let subscribers = clients.iter().filter_map(subscription).collect();
-        Self(Box::new(EncodedPushes { source, burst, recipients, subscribers, lists: Vec::new() }))
+    pub(super) fn new(source: ListSource, clients: Vec<ClientNo>, burst: Burst, recipients: Recipients) -> Self {
+        Self(Box::new(EncodedPushes { source, burst, recipients, clients, subscribers: Vec::new(), lists: Vec::new() }))
     }
 
-    /// How many instances the service has. Encoding takes longer with more instances, so the runtime uses this number
-    /// to move large tasks to a blocking thread.
-    pub fn instances(&self) -> usize {
-        self.0.source.view.instances
+    /// The work of encoding the whole service, as a number of ordinary instances. The runtime uses it to move large
+    /// tasks to a blocking thread.
+    pub fn cost(&self) -> usize {
+        self.0.source.view.weight
     }
 
     /// Encodes the list of each subscriber, once for all subscribers with the same selection. Stops at [`TASK_BYTES`];
     /// the remaining subscribers get a later task. Call it outside the node's lock.
     pub(crate) fn run(mut self, now: Tick, views: &Views) -> Box<EncodedPushes> {
-        let EncodedPushes { source: ListSource { service, view, lists: by_selection, .. }, subscribers, lists, .. } =
-            &mut *self.0;
+        let EncodedPushes { source, clients, subscribers, lists, .. } = &mut *self.0;
+        let ListSource { service, view, lists: by_selection, .. } = source;
+        // Whoever subscribed after the view was taken got a newer list in the response.
+        subscribers.extend(clients.iter().filter_map(|client| Some((*client, view.subscribers.get(client)?.clone()))));
         if subscribers.is_empty() {
             return self.0;
         }
@@ -100,10 +102,12 @@ impl EncodeTask {
             }
             let selection = Selection { filter: subscription.subscriber.filter.clone(), ..Selection::default() };
             let selection = views.select_for(&subscription.client.id, view, selection);
-            let list = by_selection.entry(selection).or_insert_with_key(|selection| {
-                let encode = || views.encoded(now, (service, view), selection, limits::LARGE_CLIENT_MESSAGE_BYTES);
-                let list = earlier.remove(selection).unwrap_or_else(encode)?;
-                let shared = by_content.entry(list.fingerprint).or_insert_with(|| {
+            let compression = subscription.subscriber.compression;
+            let list = by_selection.entry((selection, compression)).or_insert_with_key(|key| {
+                let encode =
+                    || views.encoded(now, (service, view), &key.0, limits::LARGE_CLIENT_MESSAGE_BYTES, compression);
+                let list = earlier.remove(key).unwrap_or_else(encode)?;
+                let shared = by_content.entry((list.fingerprint, compression)).or_insert_with(|| {
                     bytes += list.hosts.len();
                     list
                 });
@@ -130,6 +134,7 @@ impl PushEngine {
         let Some(service) = registry.number_of(&pushes.source.service) else { return };
         let topic = Topic::Service(service);
         let is_current = registry.revision_of(service) == pushes.source.view.revision;
+        let has_same_subscribers = registry.has_subscribers_of(service, &pushes.source.view);
         let mut warning = None;
         for (place, (client, subscription)) in pushes.subscribers.iter().enumerate() {
             let client = *client;
@@ -138,7 +143,8 @@ impl PushEngine {
             if (!is_current && above >= pushes.source.stamp) || !self.is_free(topic, client, pushes.burst) {
                 continue;
             }
-            let is_same = registry.subscriber(service, client).is_some_and(|now| Arc::ptr_eq(&now, subscription));
+            let is_same = has_same_subscribers
+                || registry.subscriber(service, client).is_some_and(|now| Arc::ptr_eq(&now, subscription));
             let Some(list) = pushes.lists.get(place).filter(|_| is_same && self.enabled) else {
                 self.schedule(PushTask::Subscriber(topic, client), pushes.burst, now.tick);
                 if !registry.client(client).id.is_address() {
@@ -162,7 +168,11 @@ impl PushEngine {
             let service = pushes.source.service.key.clone();
             let list = list.clone().stamped(stamp, self.cache);
             #[cfg(feature = "failpoints")]
-            let list = roster_wire::EncodedList { hosts: crate::failpoints::hosts(&service, list.hosts), ..list };
+            let list = roster_wire::EncodedList {
+                hosts: crate::failpoints::hosts(&service, list.hosts),
+                compressed: None,
+                ..list
+            };
             let client = subscription.client.id.clone();
             let clusters = subscription.subscriber.clusters.clone();
             out.push(
@@ -194,8 +204,9 @@ impl PushEngine {
         if let Some((pace, _)) = self.paces.get_mut(&Topic::Service(service)).zip(readable) {
             pace.longest = pace.longest.max(bytes);
         }
-        // Over UDP nobody is sent long lists anyway.
-        if !subscription.client.id.is_address() {
+        // Most lists are far below the limit of any client, so the client need not be looked at. Over UDP nobody is sent
+        // long lists anyway.
+        if bytes > limits::CLIENT_MESSAGE_BYTES / 2 && !subscription.client.id.is_address() {
             *warning = self.large.warning(now, service, subscription, bytes, registry).or(warning.take());
             let key = &registry.service(service).key;
             let limit = subscription.client.attributes().message_limit();

@@ -261,8 +261,11 @@ impl PushEngine {
         self.end_in_flight(topic, client);
         self.acks.settle(topic, client, Receipt::Confirmed);
         if first {
-            // Nacos also pushes the list that it has just returned. Wait one window, so that the response comes first.
-            let due = now + self.settings.window;
+            // Nacos also pushes the list that it has just returned. It waits at least half a window, so that the response
+            // comes first. A starting client subscribes to many services in a row. If their pushes are due at the same
+            // tick, they leave in one write, and their acks arrive in one read.
+            let window = self.settings.window;
+            let due = Tick((now + window / 2).0.next_multiple_of(window.max(1)));
             self.schedule(PushTask::Subscriber(topic, client), Burst::at(now), due);
         }
     }
@@ -375,8 +378,8 @@ impl PushEngine {
                 Topic::Service(_) if clients.is_empty() && recipients == Recipients::One => {}
                 Topic::Service(service) => {
                     let source = source.unwrap_or_else(|| ListSource::new(now, service, registry, clock));
-                    let task = EncodeTask::new(source, &clients, burst, recipients);
-                    cost += task.instances() / INSTANCES_PER_PUSH;
+                    let task = EncodeTask::new(source, clients, burst, recipients);
+                    cost += task.cost() / INSTANCES_PER_PUSH;
                     self.encode_tasks += 1;
                     out.push(task.into());
                 }

@@ -103,8 +103,12 @@ impl Scene {
 
     pub(super) fn subscribe(&mut self, client: &str, service: &str, clusters: &str) {
         self.connect(client);
-        let subscriber =
-            Subscriber { clusters: clusters.into(), filter: ClusterFilter::parse(clusters), attributes: None };
+        let subscriber = Subscriber {
+            clusters: clusters.into(),
+            filter: ClusterFilter::parse(clusters),
+            attributes: None,
+            compression: Default::default(),
+        };
         self.change(|registry| registry.subscribe(&client.into(), &key(service), subscriber)).expect("not refused");
     }
 
@@ -444,7 +448,12 @@ fn a_poll_is_bounded_and_the_next_one_goes_on() {
     let many = limits::PUSHES_PER_POLL + 50;
     for n in 0..many {
         scene.connect(&format!("b{n}"));
-        let subscriber = Subscriber { clusters: "".into(), filter: ClusterFilter::default(), attributes: None };
+        let subscriber = Subscriber {
+            clusters: "".into(),
+            filter: ClusterFilter::default(),
+            attributes: None,
+            compression: Default::default(),
+        };
         let service = key(&format!("s{n}"));
         for service in [service, key("all")] {
             let client = format!("b{n}").as_str().into();
@@ -467,4 +476,19 @@ fn a_poll_is_bounded_and_the_next_one_goes_on() {
     assert!(first <= limits::PUSHES_PER_POLL, "{first} pushes of one service");
     assert_eq!(scene.engine.next_due(), Some(scene.now), "work remains");
     assert_eq!(first + scene.poll().len(), many, "each subscriber once");
+}
+
+#[test]
+fn the_first_pushes_of_a_starting_client_leave_together() {
+    let mut scene = Scene::new();
+    let start = scene.now;
+    for (millis, service) in [(0, "a"), (20, "b"), (50, "c"), (51, "d")] {
+        scene.now = start + millis;
+        scene.subscribe("client", service, "");
+    }
+    let mut pushes_at = |millis| {
+        scene.now = start + millis;
+        scene.poll().len()
+    };
+    assert_eq!([99, 100, 199, 200].map(&mut pushes_at), [0, 3, 0, 1]);
 }

@@ -1,6 +1,9 @@
 //! Clients, and their connect and disconnect (Nacos `AbstractClient`).
 
-use std::sync::{Arc, LazyLock};
+use std::{
+    hash::BuildHasher as _,
+    sync::{Arc, LazyLock},
+};
 
 use parking_lot::{Mutex, MutexGuard};
 use roster_model::{Attributes, ClientId, RegistryError, Tick, limits};
@@ -92,8 +95,10 @@ impl Registry {
             views.change().clients.insert(id.clone(), client.clone());
             client
         });
+        let number = ClientNo(slot as u32);
+        self.client_index.insert(number, |number| self.hasher.hash_one(&self.clients[number.0 as usize].id));
         self.changes.events.push(Change::ClientConnected);
-        ClientNo(slot as u32)
+        number
     }
 
     /// Removes a client, if it exists, with its publications and subscriptions. Lookups by id fail at once. A client
@@ -105,6 +110,7 @@ impl Registry {
         let client = index.clients.remove(id);
         drop(index);
         let Some(client) = client else { return };
+        self.client_index.remove(self.hasher.hash_one(id), client.number);
         let activity = client.lock();
         let topics = activity.publishes.len() + activity.subscribes.len() + activity.listens.len();
         drop(activity);

@@ -3,12 +3,12 @@
 //! It is a cursor in the change history: to follow the service, it encodes the instances that changed, and copies the
 //! rest.
 
-use std::{hash::BuildHasher as _, ops::Range};
+use std::{hash::BuildHasher as _, ops::Range, sync::Arc};
 
 use bytes::Bytes;
 use foldhash::quality::FixedState;
 use roster_model::{Address, ClientId, Instance, Millis, ServiceKey};
-use roster_wire::{EncodedList, append_as_healthy, encode_host};
+use roster_wire::{CompressedList, Compression, EncodedList, append_as_healthy, encode_host};
 use thiserror::Error;
 
 use crate::registry::{
@@ -20,6 +20,8 @@ use crate::registry::{
 pub struct EncodedHosts {
     /// A JSON array.
     pub hosts: Bytes,
+    /// The same for gzip. `None` if it is short, or no reader that accepts gzip has asked for it.
+    pub compressed: Option<Arc<CompressedList>>,
     /// How many hosts are in it.
     pub count: usize,
     /// Whether protection made all of them look healthy.
@@ -31,13 +33,18 @@ pub struct EncodedHosts {
 impl EncodedHosts {
     /// The hosts of a service that does not exist.
     pub(crate) fn empty() -> Self {
-        Self { hosts: Bytes::from_static(b"[]"), count: 0, protected: false, fingerprint: 0 }
+        Self { hosts: Bytes::from_static(b"[]"), compressed: None, count: 0, protected: false, fingerprint: 0 }
+    }
+
+    /// Whether the hosts are still to be compressed for a reader that accepts `compression`.
+    pub(super) fn lacks(&self, compression: Compression) -> bool {
+        compression == Compression::Gzip && self.compressed.is_none() && CompressedList::pays_for(&self.hosts)
     }
 
     /// Adds the timestamp (`lastRefTime`) and the cache time (`cacheMillis`) that a client gets with the hosts.
     pub(crate) fn stamped(self, stamp: Millis, cache: Millis) -> EncodedList {
-        let Self { hosts, count, protected, .. } = self;
-        EncodedList { hosts, count, stamp, protected, cache }
+        let Self { hosts, compressed, count, protected, .. } = self;
+        EncodedList { hosts, compressed, count, stamp, protected, cache }
     }
 }
 
@@ -317,7 +324,13 @@ impl SelectedHosts<'_> {
     pub(super) fn join(self) -> EncodedHosts {
         let hosts = if self.bytes == self.json.len() { self.json.clone() } else { self.copy() };
         debug_assert_eq!(hosts.len(), self.bytes);
-        EncodedHosts { hosts, count: self.count, protected: self.protected, fingerprint: self.fingerprint }
+        EncodedHosts {
+            hosts,
+            compressed: None,
+            count: self.count,
+            protected: self.protected,
+            fingerprint: self.fingerprint,
+        }
     }
 
     /// Copies the selected hosts into a new JSON array, rewriting protected hosts as healthy.

@@ -13,6 +13,7 @@ use std::{
 
 use parking_lot::Mutex;
 use roster_model::{HybridTime, Tick, limits};
+use roster_wire::{CompressedList, Compression};
 
 use crate::registry::{
     EncodedHosts, ListTooLongError, Selection, Service, ServiceView, Views, encoded_service::EncodedService,
@@ -96,6 +97,9 @@ pub(super) struct CacheEntry {
     /// The lists that were made last, the oldest first. Of one that was too long for its reader only the length is
     /// kept.
     lists: VecDeque<(Selection, Result<EncodedHosts, ListTooLongError>)>,
+    /// The long list that was compressed last for each selection, the oldest first. It outlasts a change of the service,
+    /// because the next list of that selection copies the parts that have not changed.
+    last_compressed: VecDeque<(Selection, Arc<CompressedList>)>,
     read: Tick,
     is_read_again: bool,
     charge: Charge,
@@ -133,6 +137,24 @@ impl CacheEntry {
         list
     }
 
+    /// Adds the compressed form to the `list` of a selection, and to all cached lists with the same hosts.
+    fn compress(&mut self, selection: &Selection, list: &mut EncodedHosts) {
+        let place = self.last_compressed.iter().position(|(known, _)| known == selection);
+        let previous = place.and_then(|place| self.last_compressed.remove(place));
+        let compressed = Arc::new(CompressedList::new(&list.hosts, previous.as_ref().map(|(_, list)| &**list)));
+        if compressed.is_reusable() {
+            if self.last_compressed.len() == limits::ENCODINGS_PER_SERVICE {
+                self.last_compressed.pop_front();
+            }
+            self.last_compressed.push_back((selection.clone(), compressed.clone()));
+        }
+        list.compressed = Some(compressed);
+        let made = self.lists.iter_mut().filter_map(|(_, made)| made.as_mut().ok());
+        for same in made.filter(|made| made.fingerprint == list.fingerprint) {
+            same.compressed.clone_from(&list.compressed);
+        }
+    }
+
     /// The cached lists, without those that were too long to build.
     fn made(&self) -> impl Iterator<Item = &EncodedHosts> {
         self.lists.iter().filter_map(|(_, list)| list.as_ref().ok())
@@ -144,10 +166,19 @@ impl CacheEntry {
         let is_first = |(place, list): &(usize, &EncodedHosts)| {
             self.made().take(*place).all(|earlier| earlier.fingerprint != list.fingerprint)
         };
-        let is_copy = |list: &&EncodedHosts| self.hosts.as_ref().is_none_or(|all| !all.shares(list));
-        let lists = self.made().enumerate().filter(is_first).map(|(_, list)| list).filter(is_copy);
-        let lists = lists.map(|list| list.hosts.len());
+        let list_bytes = |(_, list): (usize, &EncodedHosts)| {
+            let is_copy = self.hosts.as_ref().is_none_or(|all| !all.shares(list));
+            let compressed = list.compressed.as_ref().map_or(0, |compressed| compressed.blocks().len());
+            compressed + if is_copy { list.hosts.len() } else { 0 }
+        };
+        let lists = self.made().enumerate().filter(is_first).map(list_bytes);
+        let is_outdated = |last: &&Arc<CompressedList>| {
+            self.made().filter_map(|list| list.compressed.as_ref()).all(|current| !Arc::ptr_eq(current, last))
+        };
+        let outdated = self.last_compressed.iter().map(|(_, last)| last).filter(is_outdated);
+        let lists = lists.chain(outdated.map(|last| last.plain().len() + last.blocks().len()));
         let selections = self.lists.iter().map(|kept| size_of_val(kept) + kept.0.bytes());
+        let selections = selections.chain(self.last_compressed.iter().map(|kept| size_of_val(kept) + kept.0.bytes()));
         size_of::<Self>()
             + lists.chain(selections).sum::<usize>()
             + self.hosts.as_ref().map_or(0, EncodedService::bytes)
@@ -159,6 +190,7 @@ impl CacheEntry {
         self.hosts.take_if(|hosts| hosts.bytes() > budget);
         if self.bytes() > budget {
             self.lists.retain(|(_, list)| list.is_err());
+            self.last_compressed.clear();
         }
         if self.bytes() > budget {
             self.hosts = None;
@@ -168,21 +200,30 @@ impl CacheEntry {
 }
 
 impl Service {
-    /// Whether the service's hosts are cached and no other reader holds them, so that building a list is cheap.
-    pub(crate) fn is_encoded(&self) -> bool {
-        self.cached.try_lock().is_some_and(|entry| entry.as_ref().is_some_and(|entry| entry.hosts.is_some()))
+    /// Whether a list of `view` is cheap to build: no other reader holds the cache entry, the hosts are encoded, and
+    /// nothing is left to compress.
+    pub(crate) fn is_encoded(&self, view: &ServiceView, selection: &Selection, compression: Compression) -> bool {
+        let is_cached = |entry: &CacheEntry| match compression {
+            Compression::None => entry.hosts.is_some(),
+            Compression::Gzip if entry.revision != view.revision => false,
+            Compression::Gzip => {
+                matches!(entry.find(selection, usize::MAX), Some(Ok(list)) if !list.lacks(compression))
+            }
+        };
+        self.cached.try_lock().is_some_and(|entry| entry.as_deref().is_some_and(is_cached))
     }
 }
 
 impl Views {
-    /// The encoded list of a service, from the cache if possible. Fails if it exceeds `max_bytes`. Readers of one
-    /// service wait for each other, so never call this under the node's lock.
+    /// The encoded list of a service, from the cache if possible. Fails if it exceeds `max_bytes` without
+    /// compression. Readers of one service wait for each other, so never call this under the node's lock.
     pub(crate) fn encoded(
         &self,
         now: Tick,
         (service, view): (&Arc<Service>, &ServiceView),
         selection: &Selection,
         max_bytes: usize,
+        compression: Compression,
     ) -> Result<EncodedHosts, ListTooLongError> {
         let cache = &self.encodings;
         let mut cached = service.cached.lock();
@@ -191,20 +232,38 @@ impl Views {
             cache.services.lock().push_back(Arc::downgrade(service));
             let charge = Charge { sum: cache.bytes.clone(), bytes: 0 };
             let lists = VecDeque::new();
-            Box::new(CacheEntry { revision: view.revision, hosts: None, lists, read: now, is_read_again, charge })
+            Box::new(CacheEntry {
+                revision: view.revision,
+                hosts: None,
+                lists,
+                last_compressed: VecDeque::new(),
+                read: now,
+                is_read_again,
+                charge,
+            })
         });
         entry.read = now;
         entry.is_read_again = is_read_again;
         let is_current = std::mem::replace(&mut entry.revision, view.revision) == view.revision;
         if !is_current {
             entry.lists.clear();
-        } else if let Some(known) = entry.find(selection, max_bytes) {
-            return known;
         }
-        let mut hosts = entry.hosts.take().unwrap_or_default();
-        hosts.follow(self, service, view);
-        let list = entry.make(&hosts, selection, max_bytes);
-        entry.hosts = Some(hosts);
+        let mut list = match entry.find(selection, max_bytes) {
+            Some(Ok(known)) if known.lacks(compression) => Ok(known),
+            Some(known) => return known,
+            None => {
+                let mut hosts = entry.hosts.take().unwrap_or_default();
+                hosts.follow(self, service, view);
+                let list = entry.make(&hosts, selection, max_bytes);
+                entry.hosts = Some(hosts);
+                list
+            }
+        };
+        if let Ok(list) = &mut list
+            && list.lacks(compression)
+        {
+            entry.compress(selection, list);
+        }
         entry.fit(cache.budget);
         drop(cached);
         cache.evict();

@@ -3,6 +3,7 @@
 use std::thread;
 
 use roster_model::{ClusterFilter, Instance, Publication, Published, limits};
+use roster_wire::Compression;
 
 use super::*;
 use crate::task::steps;
@@ -28,7 +29,10 @@ fn clusters(names: &str) -> Selection {
 
 fn read(registry: &Registry, service: ServiceNo, names: &str) -> EncodedHosts {
     let (service, view) = registry.shared(service);
-    registry.views.encoded(Tick(0), (&service, &view), &clusters(names), usize::MAX).expect("of any length")
+    registry
+        .views
+        .encoded(Tick(0), (&service, &view), &clusters(names), usize::MAX, Compression::None)
+        .expect("of any length")
 }
 
 fn is_cached(registry: &Registry, service: ServiceNo) -> bool {
@@ -45,7 +49,10 @@ fn a_change_encodes_only_what_changed_also_for_a_slow_reader() {
     steps::take();
     let after = read(&registry, number, "");
     assert_eq!((after.count, after.fingerprint == before.fingerprint), (501, false));
-    let again = registry.views.encoded(Tick(0), (&service, &old), &clusters(""), usize::MAX).expect("of any length");
+    let again = registry
+        .views
+        .encoded(Tick(0), (&service, &old), &clusters(""), usize::MAX, Compression::None)
+        .expect("of any length");
     assert!(steps::take() < 10);
     assert_eq!((again.hosts, again.fingerprint), (before.hosts, before.fingerprint));
     assert_eq!(read(&registry, number, "").hosts, after.hosts);
@@ -81,7 +88,8 @@ fn a_full_cache_evicts_a_service_that_was_not_read_again() {
     assert!(steps::take() < 10, "its short lists are kept");
 
     let (service, view) = registry.shared(huge);
-    let refused = || registry.views.encoded(Tick(0), (&service, &view), &clusters(""), bytes - 1).map(drop);
+    let refused =
+        || registry.views.encoded(Tick(0), (&service, &view), &clusters(""), bytes - 1, Compression::None).map(drop);
     assert_eq!(refused(), Err(ListTooLongError { bytes }));
     steps::take();
     assert_eq!((refused(), steps::take()), (Err(ListTooLongError { bytes }), 0), "its length is kept");
@@ -108,4 +116,30 @@ fn nothing_is_counted_after_concurrent_readers_have_left() {
     assert!(registry.size().encoded_bytes > 0);
     registry.views.forget_unread(Tick(limits::ENCODING_IDLE_MILLIS));
     assert_eq!(registry.size().encoded_bytes, 0);
+}
+
+#[test]
+fn a_list_is_compressed_once_and_only_for_readers_that_accept_gzip() {
+    let mut registry = registry(1 << 30);
+    let [long, short] = [("long", 600), ("short", 1)].map(|(name, instances)| fill(&mut registry, name, instances));
+    let compressed = |registry: &Registry, service, names| {
+        let (service, view) = registry.shared(service);
+        let list = registry.views.encoded(Tick(0), (&service, &view), &clusters(names), usize::MAX, Compression::Gzip);
+        list.expect("of any length").compressed
+    };
+    assert!(read(&registry, long, "").compressed.is_none());
+    let bytes = registry.size().encoded_bytes;
+    let first = compressed(&registry, long, "").expect("long enough");
+    assert!(registry.size().encoded_bytes >= bytes + first.blocks().len());
+    for same_instances in ["", "c0,c1,c2,c3,c4,c5,c6,c7,c8,c9"] {
+        assert!(Arc::ptr_eq(&compressed(&registry, long, same_instances).expect("long enough"), &first));
+    }
+    assert!(compressed(&registry, short, "").is_none());
+
+    register(&mut registry, "long", 7, 2.0);
+    let changed = read(&registry, long, "");
+    assert!(changed.compressed.is_none());
+    assert!(registry.size().encoded_bytes > bytes + first.plain().len(), "the previous list is kept, and counted");
+    assert_eq!(compressed(&registry, long, "").expect("long enough").plain(), &changed.hosts);
+    registry.assert_invariants();
 }

@@ -12,6 +12,8 @@ impl Registry {
             .filter(|(client, _)| self.client_no(&self.client(*client).id) != Some(*client));
         let found: Vec<_> = self.views.clients().collect();
         assert_eq!(found.len() + leaving.count(), self.clients.count(), "every client is found or leaves");
+        assert_eq!(self.client_index.len(), found.len(), "both indexes have the same clients");
+        assert_eq!(self.service_index.len(), self.services.count(), "the hash index has each service once");
         for client in &found {
             let id = &client.id;
             let number = self.client_no(id).expect("listed");

@@ -1,6 +1,6 @@
 //! Creates and removes services. A service exists while it has publishers, subscribers or metadata.
 
-use std::sync::Arc;
+use std::{hash::BuildHasher as _, sync::Arc};
 
 use roster_model::{EventKind, ServiceKey, limits};
 
@@ -15,7 +15,10 @@ impl Registry {
     /// Adds an empty, unlisted service and returns its number. The key must not exist yet.
     pub(super) fn create(&mut self, key: &ServiceKey) -> ServiceNo {
         let revision = self.next_revision();
-        ServiceNo::of(self.services.insert_with(|slot| self.views.change().insert(ServiceNo::of(slot), key, revision)))
+        let slot = self.services.insert_with(|slot| self.views.change().insert(ServiceNo::of(slot), key, revision));
+        let number = ServiceNo::of(slot);
+        self.service_index.insert(number, |number| self.hasher.hash_one(&self.services[number.slot()].key));
+        number
     }
 
     /// Makes a service appear in lists of services or disappear from them, and records that for watchers and the flight
@@ -34,6 +37,7 @@ impl Registry {
     pub(super) fn forget_if_unused(&mut self, number: ServiceNo) {
         if self.service(number).lock().is_unused() {
             let service = self.services.remove(number.slot());
+            self.service_index.remove(self.hasher.hash_one(&service.key), number);
             self.views.change().remove(&service);
             // The node cannot follow changes of a service that is gone.
             self.changes.events.retain(|change| *change != Change::ServiceChanged(number));

@@ -59,6 +59,7 @@ mod watch_test;
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
+    hash::BuildHasher as _,
     sync::Arc,
 };
 
@@ -68,6 +69,7 @@ pub use client::{Client, ClientNo};
 pub use config_listeners::ConfigNo;
 pub(crate) use config_listeners::ListenedConfig;
 pub use encoded_service::{EncodedHosts, ListTooLongError};
+use foldhash::quality::RandomState;
 pub use health_status::StatusKey;
 pub use history::{RevisionError, StateHash};
 pub use listener_table::{HeldContent, ListenerTable, ListeningClient, LongPollEntry};
@@ -83,7 +85,7 @@ pub use watch::{NamePart, WatchEvent, WatchScope, WatchUpdate, Watcher};
 
 use crate::{
     registry::change::ChangeBatch,
-    task::{DelayedTasks, Slots},
+    task::{DelayedTasks, HashIndex, Slots},
 };
 
 /// The limits of a registry.
@@ -136,6 +138,12 @@ pub struct Registry {
     views: Arc<Views>,
     clients: Slots<Arc<Client>>,
     services: Slots<Arc<Service>>,
+    /// Each input looks up its client and its service by name. The sorted index of [`Views`] would compare many names
+    /// for that, under the node's lock.
+    client_index: HashIndex<ClientNo>,
+    service_index: HashIndex<ServiceNo>,
+    /// Its key is random, so that clients cannot choose names that collide. No result of a lookup depends on the key.
+    hasher: RandomState,
     /// Configs that clients listen to.
     configs: Slots<ListenedConfig>,
     /// The number of each config in `configs`.
@@ -173,6 +181,9 @@ impl Registry {
             views: Arc::new(Views::new(limits.encodings)),
             clients: Slots::default(),
             services: Slots::default(),
+            client_index: HashIndex::default(),
+            service_index: HashIndex::default(),
+            hasher: RandomState::default(),
             configs: Slots::default(),
             listened_to: BTreeMap::new(),
             leaving: VecDeque::new(),
@@ -252,13 +263,13 @@ impl Registry {
 
     /// The number of a service, if it exists.
     pub(crate) fn find(&self, service: &ServiceKey) -> Option<ServiceNo> {
-        self.views.index.read().directory.find(service).map(|service| service.number)
+        self.service_index.find(self.hasher.hash_one(service), |number| *self.service(number).key == *service)
     }
 
     /// The number of a client. `None` as soon as its removal has begun. A disconnected client whose publications are
     /// held is still found.
     pub(crate) fn client_no(&self, client: &ClientId) -> Option<ClientNo> {
-        self.views.index.read().clients.get(client).map(|client| client.number)
+        self.client_index.find(self.hasher.hash_one(client), |number| self.client(number).id == *client)
     }
 
     /// The numbers of a service and a client, if both exist.
@@ -305,6 +316,11 @@ impl Registry {
             Topic::Service(service) => self.service(service).lock().subscribers.len(),
             Topic::Config(config) => self.listened(config).listeners,
         }
+    }
+
+    /// Whether no subscription of a service has changed since `view` was taken. May be false although that is so.
+    pub(crate) fn has_subscribers_of(&self, service: ServiceNo, view: &ServiceView) -> bool {
+        self.service(service).lock().subscribers.ptr_eq(&view.subscribers)
     }
 
     /// The subscription of a client to a service.

@@ -128,7 +128,8 @@ impl Checked {
 
     fn subscribe(&mut self, client: &str, service: &str, clusters: &str) -> Result<Vec<Change>, RegistryError> {
         let filter = ClusterFilter::parse(clusters);
-        let subscriber = Subscriber { clusters: clusters.into(), filter, attributes: None };
+        let subscriber =
+            Subscriber { clusters: clusters.into(), filter, attributes: None, compression: Default::default() };
         self.attempt(|registry| registry.subscribe(&client.into(), &key(service), subscriber))
     }
 
@@ -137,8 +138,11 @@ impl Checked {
             return "[]".into();
         };
         let (service, view) = self.registry.shared(number);
-        let encoded =
-            self.registry.views.encoded(self.now, (&service, &view), selection, usize::MAX).expect("of any length");
+        let encoded = self
+            .registry
+            .views
+            .encoded(self.now, (&service, &view), selection, usize::MAX, Default::default())
+            .expect("of any length");
         self.registry.assert_invariants();
         String::from_utf8(encoded.hosts.to_vec()).expect("JSON is UTF-8")
     }

@@ -18,6 +18,7 @@ use roster_model::{
     Address, Attributes, ClientId, ClusterFilter, HybridTime, Instance, Millis, Publication, ServiceKey, SteadyTime,
     Tick,
 };
+use roster_wire::Compression;
 
 use crate::registry::{
     Client, ClientNo, StateHash, addresses::Addresses, encodings::CacheEntry, failover::ServedSites,
@@ -50,6 +51,8 @@ pub struct Subscriber {
     pub filter: ClusterFilter,
     /// How a client describes itself with each poll. A connection does that once for all services.
     pub attributes: Option<Box<Attributes>>,
+    /// What its stream of pushes accepts, so that its lists are compressed before they reach the stream.
+    pub compression: Compression,
 }
 
 impl Subscriber {
@@ -166,6 +169,9 @@ pub struct ServiceView {
     pub subscribers: OrdMap<ClientNo, Arc<Subscription>>,
     /// How many instances are published. Lists may not show all of them.
     pub instances: usize,
+    /// The sum of the weights of its publications, which tells how much work its whole list is to encode. An instance
+    /// counts as 1, or as its KiB if it has much metadata.
+    pub(crate) weight: usize,
     /// How many publications are imported, and how many of those from other sites. Each has one instance.
     pub(super) imports: u32,
     pub(super) site_imports: u32,
@@ -228,6 +234,8 @@ impl ServiceView {
         };
         let [before, now] = [replaced.as_ref(), publisher].map(|one| one.map_or(&[][..], |one| one.instances()));
         self.instances = self.instances + now.len() - before.len();
+        let weight = |one: Option<&SharedPublisher>| one.map_or(0, |one| one.publication.content.weight());
+        self.weight = self.weight + weight(publisher) - weight(replaced.as_ref());
         self.index(client, before, now);
         if let Some(id) = publisher.or(replaced.as_ref()).map(|one| &one.client.id).filter(|id| id.origin().is_some()) {
             let counted = |count| count + u32::from(publisher.is_some()) - u32::from(replaced.is_some());

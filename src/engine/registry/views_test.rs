@@ -56,8 +56,12 @@ impl Scene {
     }
 
     fn subscribe(&mut self, client: &str, service: &ServiceKey, clusters: &str) {
-        let subscriber =
-            Subscriber { clusters: clusters.into(), filter: ClusterFilter::parse(clusters), attributes: None };
+        let subscriber = Subscriber {
+            clusters: clusters.into(),
+            filter: ClusterFilter::parse(clusters),
+            attributes: None,
+            compression: Default::default(),
+        };
         self.change(|registry| registry.subscribe(&client.into(), service, subscriber)).expect("not refused");
     }
 

@@ -4,6 +4,7 @@
 //! time. And it tracks timeouts of heartbeats and polls: each only updates the task, which is rescheduled when it comes
 //! due.
 
+mod hash_index;
 mod slots;
 pub mod steps;
 
@@ -12,6 +13,7 @@ use std::{
     ops::RangeInclusive,
 };
 
+pub(crate) use hash_index::HashIndex;
 use roster_model::{Millis, Tick};
 pub(crate) use slots::Slots;
 

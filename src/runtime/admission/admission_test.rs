@@ -46,3 +46,14 @@ async fn neither_the_tasks_of_the_node_nor_other_callers_wait_for_a_whole_flood(
     let waited = polls.load(Relaxed) - before;
     assert!(waited < FLOODING_JOBS / 10, "{waited} polls of the flood came first");
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_run_queue_is_slow_only_while_the_marker_waits_in_it() {
+    let admission = Admission::default();
+    let sample_period = Duration::from_millis(BUSY_MILLIS);
+    for _ in 0..10 {
+        assert!(!admission.is_run_queue_slow());
+        assert!(admission.is_run_queue_slow(), "the marker has had no turn yet");
+        sleep(sample_period).await;
+    }
+}

@@ -1,9 +1,9 @@
 //! Admission control: divides the CPU time of a saturated node among its callers (decision 62).
 //!
-//! While the worker threads have idle moments, this module does nothing. When they have none, each connection needs a
-//! permit to be polled, and there is one permit for each worker. So requests wait in their sockets, and the tasks of
-//! the node itself find the run queue nearly empty. `scheduler.rs` decides who gets the next permit, and `queue.rs` has
-//! its fair queue.
+//! While the worker threads keep up with their run queues, this module does nothing. When they do not, each connection
+//! needs a permit to be polled, and there is one permit for each worker. So requests wait in their sockets, and the
+//! tasks of the node itself find the run queue nearly empty. `scheduler.rs` decides who gets the next permit, and
+//! `queue.rs` has its fair queue.
 
 #[cfg(test)]
 mod admission_test;
@@ -22,6 +22,7 @@ use std::{
 };
 
 use futures_util::FutureExt as _;
+use parking_lot::Mutex;
 use roster_engine::node::Input;
 use rustix::time::{ClockId, clock_gettime};
 pub use scheduler::OverloadReport;
@@ -29,13 +30,17 @@ use scheduler::Scheduler;
 use tokio::{
     runtime::Handle,
     sync::Notify,
+    task::{JoinHandle, yield_now},
     time::{Instant, sleep},
 };
 
 use crate::{Party, Runtime, metrics::names};
 
-/// The node is saturated if no worker was idle for so many milliseconds.
+/// The node is saturated if no worker was idle for so many milliseconds, and a task has waited as long in a run queue.
 const BUSY_MILLIS: u64 = 40;
+/// When the run queue of a worker is full, Tokio moves so many tasks to its global queue, where they wait longer. A few
+/// tasks there are normal, because other threads wake tasks through that queue.
+const OVERFLOW_TASKS: usize = 128;
 /// How often a saturated node reviews its queues.
 const REVIEW_PERIOD: Duration = Duration::from_millis(250);
 /// Saturation ends after a period in which nobody has waited this long.
@@ -130,6 +135,8 @@ pub struct Admission {
     next_sample: AtomicU64,
     /// How often the workers had gone to sleep and woken up at the last sample.
     parks: AtomicU64,
+    /// A task that does nothing, started at the last sample with busy workers. It ends when it has passed the run queue.
+    marker: Mutex<Option<JoinHandle<()>>>,
     scheduler: Scheduler,
 }
 
@@ -141,13 +148,14 @@ impl Default for Admission {
             start: Instant::now(),
             next_sample: AtomicU64::new(0),
             parks: AtomicU64::new(u64::MAX),
+            marker: Mutex::default(),
             scheduler: Scheduler::default(),
         }
     }
 }
 
 impl Admission {
-    /// Whether the node is saturated: its workers have had no idle moment, so connections need a permit to be polled.
+    /// Whether the node is saturated: its workers do not keep up with their run queues, so connections need a permit to be polled.
     /// Only reads the flag, and does not sample the workers.
     pub fn is_saturated(&self) -> bool {
         self.is_saturated.load(Relaxed)
@@ -212,7 +220,7 @@ impl Admission {
                 return Some(output);
             }
             if permit.charge(cost) {
-                tokio::task::yield_now().await;
+                yield_now().await;
             }
             drop(permit);
             woken.0.notified().await;
@@ -221,7 +229,7 @@ impl Admission {
     }
 
     /// Returns whether the node is saturated. If a sample is due, first checks whether all workers have been busy since
-    /// the last sample.
+    /// the last sample, and whether tasks have to wait for them.
     ///
     /// Connections call this themselves, because a separate task would wait behind them in the run queue.
     fn detect_saturation(&self) -> bool {
@@ -234,12 +242,27 @@ impl Admission {
             let parks = counts.clone().sum();
             if self.parks.swap(parks, Relaxed) == parks
                 && counts.all(|count| count % 2 == 0)
+                && (workers.global_queue_depth() >= OVERFLOW_TASKS || self.is_run_queue_slow())
                 && !self.is_saturated.swap(true, Relaxed)
             {
                 self.became_saturated.notify_one();
             }
         }
         self.is_saturated()
+    }
+
+    /// Whether the marker task of an earlier sample still waits in its run queue. If not, starts a new one.
+    ///
+    /// Workers that are always busy may still keep up, for example with callers that wait for their answers. Turns would
+    /// then help nobody, and they add a quarter to the CPU time of a small request.
+    fn is_run_queue_slow(&self) -> bool {
+        let mut marker = self.marker.lock();
+        let is_waiting = marker.as_ref().is_some_and(|marker| !marker.is_finished());
+        if !is_waiting {
+            // A new task may run before all others. After it has yielded, it is the last in the queue.
+            *marker = Some(tokio::spawn(yield_now()));
+        }
+        is_waiting
     }
 }
 

@@ -144,9 +144,9 @@ impl ConnectionLoad {
     /// Counts a registration, and returns whether to refuse it to shed load. The rule is that of [`Self::sheds_query`],
     /// but applies only once the client has registered far more often than it has `publications`. So a client that
     /// starts or reconnects is never refused.
-    pub fn sheds_registration(&mut self, publications: usize) -> bool {
+    pub fn sheds_registration(&mut self, publications: impl FnOnce() -> usize) -> bool {
         self.registrations += 1;
-        self.registrations > 2 * publications + REPEATS && self.sheds_query()
+        self.served_when_late.is_some() && self.registrations > 2 * publications() + REPEATS && self.sheds_query()
     }
 }
 
@@ -195,9 +195,9 @@ mod tests {
         let mut load = ConnectionLoad::default();
         let class = load.enqueue(Tick(0), 90_000);
         load.begin_turn(Tick(5_000), class, 90_000);
-        assert!(!(0..500).any(|published| load.sheds_registration(published)));
-        assert!((0..1_000).any(|_| load.sheds_registration(500)));
+        assert!(!(0..500).any(|published| load.sheds_registration(|| published)));
+        assert!((0..1_000).any(|_| load.sheds_registration(|| 500)));
         load.end_backlog();
-        assert!(!load.sheds_registration(500), "an earlier overload is forgotten");
+        assert!(!load.sheds_registration(|| 500), "an earlier overload is forgotten");
     }
 }

@@ -7,6 +7,7 @@
 //!   that stays too slow is disconnected.
 //! - Nothing here waits for a client.
 
+mod acks;
 mod activity;
 mod budget;
 mod idle_ejector;
@@ -37,9 +38,10 @@ pub use idle_ejector::Liveness;
 pub use listen::listen;
 pub use load::ConnectionLoad;
 pub use login::ConnectionLogin;
-pub use outbound::{Outbound, OutboundBody, payload};
+pub use outbound::{Outbound, OutboundBody};
 use parking_lot::{Mutex, MutexGuard};
 use roster_model::{Attributes, ClientId, CloseReason, Millis, Recipient, Sdk, Tick};
+use roster_wire::Compression;
 pub use table::{ConnectionSettings, Connections, Limits, SetupError, TransportGuard};
 use tokio::sync::Notify;
 pub use watches::{KeyWatch, KeyWatches};
@@ -179,6 +181,11 @@ impl Connection {
             ConnectionPhase::Registered { client, .. } => client.message_limit(),
             ConnectionPhase::New | ConnectionPhase::Closed(_) => Attributes::default().message_limit(),
         }
+    }
+
+    /// The compression that the client accepts on its stream of pushes. None unless the connection is set up.
+    pub fn push_compression(&self) -> Compression {
+        self.outbound().map_or(Compression::None, |outbound| outbound.compression)
     }
 
     /// The SDK of the client with its version, such as `Nacos-Java-Client:v2.5.1`. Empty before the set-up.

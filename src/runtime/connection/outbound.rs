@@ -2,7 +2,7 @@
 //!
 //! This is not a channel. A new push of a service replaces an older one that was not sent yet. A push is encoded only
 //! when the transport is ready for it, so waiting pushes share the instance lists. A long list is shared until it is
-//! written. tonic's encoder would copy it whole, so the messages are framed here.
+//! written. tonic's encoder would copy and compress it for each stream, so `roster_wire` frames the messages.
 
 use std::{
     collections::VecDeque,
@@ -14,20 +14,17 @@ use std::{
 };
 
 use bytes::Bytes;
+use compact_str::{CompactString, ToCompactString as _};
 use hyper::{HeaderMap, body::Frame};
 use parking_lot::Mutex;
-use prost::encoding::{self, WireType};
 use roster_engine::push::{Backlog, BacklogFull, FuzzyUpdate, Push, PushContent};
 use roster_wire as wire;
-use roster_wire::{
-    Body,
-    proto::{Metadata, Payload, google::protobuf::Any},
-};
+use roster_wire::{Body, BodyParts, Compression, envelope::write_message};
 use tonic::Status;
 
 use crate::connection::request_id;
 
-/// Messages are copied into one frame until it has so many bytes. Longer lists are frames of their own.
+/// Messages are copied into one frame until it has so many bytes. Long lists are frames of their own.
 const BATCH_BYTES: usize = 16 * 1024;
 
 /// Messages other than pushes that may wait on one stream. A client gets at most one for each scan and one for each
@@ -38,7 +35,9 @@ const CONTROL_MESSAGES: usize = 16;
 #[derive(Debug)]
 pub struct Outbound {
     /// Address of this server, which each push contains.
-    local: IpAddr,
+    local: CompactString,
+    /// What the client has announced for this stream.
+    pub(super) compression: Compression,
     /// Bytes of pushes that may wait.
     budget: usize,
     slots: Mutex<OutboundSlots>,
@@ -58,8 +57,8 @@ struct OutboundSlots {
 impl Outbound {
     /// Creates the empty queue of one stream, in which up to `budget` bytes of pushes may wait. `local` is the address
     /// of this node, which each message names in its metadata.
-    pub(crate) fn new(local: IpAddr, budget: usize) -> Arc<Self> {
-        Arc::new(Self { local, budget, slots: Mutex::default() })
+    pub(crate) fn new(local: IpAddr, compression: Compression, budget: usize) -> Arc<Self> {
+        Arc::new(Self { local: local.to_compact_string(), compression, budget, slots: Mutex::default() })
     }
 
     /// Queues a control message of the type `kind`, which goes ahead of waiting pushes. Fails if too many control
@@ -92,12 +91,11 @@ impl Outbound {
         slots.wake();
     }
 
-    /// Takes and encodes the next message; control messages go before pushes. Returns its type and its body in three
-    /// parts: the head, the shared instance list and the tail. If nothing waits, returns `None` and wakes the task
-    /// later.
-    fn next(&self, context: &Context<'_>) -> Option<(&'static str, [Body; 3])> {
+    /// Takes and encodes the next message; control messages go before pushes. Returns its type and its JSON. If nothing
+    /// waits, returns `None` and wakes the task later.
+    fn next(&self, context: &Context<'_>) -> Option<(&'static str, BodyParts)> {
         let mut slots = self.slots.lock();
-        let whole = |(kind, body)| Some((kind, [body, Body::new(), Body::new()]));
+        let whole = |(kind, body): (_, Body)| Some((kind, body.into()));
         if let Some(message) = slots.control.pop_front() {
             return whole(message);
         }
@@ -133,32 +131,6 @@ impl OutboundSlots {
     }
 }
 
-/// Wraps a JSON body in the protobuf envelope of Nacos. `kind` is the type of the message.
-pub fn payload(kind: &str, client_ip: String, body: Body) -> Payload {
-    let metadata = Metadata { r#type: kind.to_owned(), client_ip, headers: Default::default() };
-    Payload { metadata: Some(metadata), body: Some(Any { type_url: String::new(), value: body }) }
-}
-
-/// Appends the gRPC header and the encoded [`payload`] up to where its body of `length` bytes begins. The caller sends
-/// the body next, so a long body need not be copied.
-fn write_envelope(out: &mut Vec<u8>, metadata: &Metadata, length: usize) {
-    // The numbers of the fields in `Payload` and `Any`.
-    let metadata_field = 2;
-    let body_field = 3;
-    let value_field = 2;
-    let field_bytes = |bytes: usize| 1 + encoding::encoded_len_varint(bytes as u64) + bytes;
-    let any = field_bytes(length);
-    let message = encoding::message::encoded_len(metadata_field, metadata) + field_bytes(any);
-    // Not compressed.
-    out.push(0);
-    out.extend_from_slice(&(message as u32).to_be_bytes());
-    encoding::message::encode(metadata_field, metadata, out);
-    for (field, bytes) in [(body_field, any), (value_field, length)] {
-        encoding::encode_key(field, WireType::LengthDelimited, out);
-        encoding::encode_varint(bytes as u64, out);
-    }
-}
-
 /// The body of the response on a stream.
 #[derive(Debug)]
 pub struct OutboundBody {
@@ -182,21 +154,14 @@ impl OutboundBody {
         }
         let mut batch = std::mem::take(&mut self.tail).to_vec();
         while batch.len() < BATCH_BYTES
-            && let Some((kind, [head, list, tail])) = self.outbound.next(context)
+            && let Some((kind, body)) = self.outbound.next(context)
         {
-            let length = head.len() + list.len() + tail.len();
-            let is_long = list.len() > BATCH_BYTES;
-            batch.reserve(128 + if is_long { head.len() } else { length });
-            let client_ip = self.outbound.local.to_string();
-            write_envelope(&mut batch, &Metadata { r#type: kind.to_owned(), client_ip, ..Metadata::default() }, length);
-            batch.extend_from_slice(&head);
-            if is_long {
+            let Outbound { local, compression, .. } = &*self.outbound;
+            if let Some([list, tail]) = write_message(&mut batch, kind, local, &body, *compression) {
                 self.list = Some(list);
                 self.tail = tail;
                 break;
             }
-            batch.extend_from_slice(&list);
-            batch.extend_from_slice(&tail);
         }
         batch.into()
     }
@@ -232,7 +197,7 @@ mod tests {
     use prost::Message as _;
     use roster_engine::push::PushNo;
     use roster_model::ServiceKey;
-    use roster_wire::EncodedList;
+    use roster_wire::{EncodedList, proto::Payload};
 
     use super::*;
 
@@ -246,6 +211,7 @@ mod tests {
                 clusters: "".into(),
                 list: EncodedList {
                     hosts: vec![b' '; size].into(),
+                    compressed: None,
                     count: 0,
                     stamp: number,
                     protected: false,
@@ -256,7 +222,7 @@ mod tests {
     }
 
     fn outbound(budget: usize) -> Arc<Outbound> {
-        Outbound::new([127, 0, 0, 1].into(), budget)
+        Outbound::new([127, 0, 0, 1].into(), Compression::None, budget)
     }
 
     /// The bodies of all messages that wait, as prost reads them, and the status if the stream ends.

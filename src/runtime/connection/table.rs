@@ -28,12 +28,13 @@ use crate::{
     connection::{
         BudgetError, Connection, ConnectionLoad, ConnectionPhase, DiscoveryReaders, FIRST_ACK_MILLIS, KeyWatches,
         Liveness, Outbound, RESET_MILLIS, Reservation,
+        acks::AckQueue,
         activity::ClientActivity,
         budget::Budget,
         idle_ejector::{IdleAction, idle_action},
         request_id,
     },
-    metrics::names,
+    metrics::{Metrics, names},
 };
 
 /// The target of a reset for Go 2.3.5, which stays if none is named. It takes the next server of its list instead of an
@@ -89,6 +90,7 @@ pub struct Connections {
     runtime: Arc<Runtime>,
     settings: ConnectionSettings,
     table: RwLock<ConnectionTable>,
+    acks: AckQueue,
     /// Number of request ids used so far for messages other than pushes.
     numbered: AtomicU64,
     /// Number of transports so far. It wraps around.
@@ -132,10 +134,11 @@ impl TransportGuard {
 }
 
 impl Connections {
-    /// Creates an empty table of connections. Idle clients are checked only while the caller runs `detect`.
-    pub fn new(runtime: Arc<Runtime>, settings: ConnectionSettings) -> Arc<Self> {
+    /// Creates an empty table of connections. The caller must also run `detect` and `pass_acks`.
+    pub fn new(runtime: Arc<Runtime>, metrics: Arc<Metrics>, settings: ConnectionSettings) -> Arc<Self> {
         let budget = Budget::new(settings.connection_budget, settings.node_budget);
         Arc::new(Self {
+            acks: AckQueue::new(runtime.clone(), metrics),
             runtime,
             settings,
             table: RwLock::default(),
@@ -259,10 +262,10 @@ impl Connections {
     }
 
     /// Creates the message queue for a stream that the client has just opened, and records that a set-up is to be
-    /// expected.
-    pub fn outbound(&self, connection: &Connection) -> Arc<Outbound> {
+    /// expected. `compression` is what the client has announced for that stream.
+    pub fn outbound(&self, connection: &Connection, compression: wire::Compression) -> Arc<Outbound> {
         connection.stream_seen.store(true, Ordering::Relaxed);
-        Outbound::new(connection.local.ip(), self.settings.push_budget)
+        Outbound::new(connection.local.ip(), compression, self.settings.push_budget)
     }
 
     /// Closes a connection: ends its stream, makes its transport close, and tells the engine. `reason` decides whether
@@ -281,6 +284,8 @@ impl Connections {
         }
         if let ConnectionPhase::Registered { outbound, client, .. } = before {
             self.table.write().remove(connection);
+            // Otherwise the flight recorder would say that the client left without its last ack.
+            self.acks.flush();
             let gone = self.runtime.handle(Input::Disconnect(connection.id.clone(), reason));
             debug_assert!(gone.is_ok(), "the node never refuses a disconnect");
             // After an error SDKs reconnect at once. The Python SDK ignores a stream that ends without an error, and
@@ -313,7 +318,7 @@ impl Connections {
     /// Handles a response on the client's stream: records that the client is alive, and tells the engine if it answers
     /// a push or [`Self::detect_all`]. A response without a `request_id` is taken for the ack of a push. `success` is
     /// false if the client reports an error.
-    pub fn acked(&self, connection: &Connection, request_id: Option<u64>, success: bool) -> Result<Reply, NodeError> {
+    pub fn acked(&self, connection: &Connection, request_id: Option<u64>, success: bool) {
         let now = self.runtime.clock().tick();
         if request_id.is_some_and(|id| request_id::push_of(id).is_none()) {
             connection.activity.record_detection_response(now);
@@ -326,17 +331,23 @@ impl Connections {
                 Some(number) => Some(number),
                 None => {
                     let detection = self.detection_of_all.lock().filter(|(detection, _)| *detection == id);
-                    let Some((_, sent)) = detection else { return Ok(Reply::Acked(None)) };
+                    let Some((_, sent)) = detection else { return };
                     let reply = self.runtime.handle(Input::DetectionAnswered { client: connection.id.clone(), sent });
+                    debug_assert!(reply.is_ok(), "the node never refuses the answer to a detection request");
                     connection.changed.notify_waiters();
-                    return reply;
+                    return;
                 }
             },
         };
         if success {
             connection.first_ack_due.store(u64::MAX, Ordering::Relaxed);
         }
-        self.runtime.handle(Input::Acked { client: connection.id.clone(), push, success })
+        self.acks.add(now, Input::Acked { client: connection.id.clone(), push, success });
+    }
+
+    /// Passes the acks of pushes to the engine, in batches. Never completes.
+    pub async fn pass_acks(self: Arc<Self>) {
+        self.acks.run().await;
     }
 
     /// Passes a registration or deregistration of this connection to the engine.

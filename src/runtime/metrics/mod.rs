@@ -202,7 +202,8 @@ fn publish(stats: &Stats, connections: usize) {
     for (name, value) in gauges {
         gauge!(name).set(value as f64);
     }
-    gauge!(names::LOCK_HOLD).set(stats.longest_hold as f64 / 1e6);
+    gauge!(names::LOCK_HOLD).set(stats.longest_hold);
+    gauge!(names::LOCK_HELD).set(stats.total_hold);
     let pushes = stats.pushes;
     let results = [
         ("sent", pushes.sent),

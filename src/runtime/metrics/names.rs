@@ -178,6 +178,8 @@ metrics! {
     pub PROPOSAL_DELAY: Histogram "roster_proposal_seconds" [];
     /// Longest time that the node's lock was held since the start, in seconds.
     pub(crate) LOCK_HOLD: Gauge "roster_lock_hold_seconds_max" [];
+    /// Total time that the node's lock was held since the start, in seconds. It can grow by one second each second at most.
+    pub(crate) LOCK_HELD: Gauge "roster_lock_held_seconds" [];
     /// Longest recent wait of a connection for its turn, in seconds; 0 unless the node is saturated.
     pub(crate) QUEUE_DELAY: Gauge "roster_queue_delay_seconds" [];
 }

@@ -48,7 +48,7 @@ impl RawClient {
             }
         };
         let options = HandshakeOptions { client_version: agent.to_owned(), token: None, poll_interval: POLL_PAUSE };
-        let channel = NacosChannel { channel, timeout: DEADLINE, max_message_bytes: usize::MAX };
+        let channel = NacosChannel { channel, timeout: DEADLINE, max_message_bytes: usize::MAX, accepts_gzip: true };
         Ok(Self { calls, pushed, redirected, _stream: channel.handshake(options, on_request, drop).await? })
     }
 

@@ -59,6 +59,8 @@ pub struct RawClient {
     transport: Transport,
     /// What the client says it has connected to. Unless that is the node, the node assumes a proxy.
     origin: hyper::Uri,
+    /// Whether the following calls and streams announce that they can decode gzip.
+    pub accepts_gzip: bool,
     _driver: JoinSet<hyper::Result<()>>,
 }
 
@@ -79,7 +81,7 @@ impl RawClient {
     /// Uses an open connection, for example one with TLS.
     pub async fn over(socket: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) -> hyper::Result<Self> {
         let (transport, driver) = transport::over(socket).await?;
-        Ok(Self { transport, origin: hyper::Uri::from_static(ORIGIN), _driver: driver })
+        Ok(Self { transport, origin: hyper::Uri::from_static(ORIGIN), accepts_gzip: false, _driver: driver })
     }
 
     /// The connection id that the node assigned.
@@ -107,6 +109,9 @@ impl RawClient {
     pub async fn unary(&self, payload: Payload) -> Outcome {
         let client = RequestClient::with_origin(self.transport.clone(), self.origin.clone());
         let mut client = client.max_decoding_message_size(LONGEST);
+        if self.accepts_gzip {
+            client = client.accept_compressed(CompressionEncoding::Gzip);
+        }
         let answer = in_time(client.request(payload)).await?;
         Ok(Answer::read(answer.into_inner()))
     }
@@ -163,7 +168,10 @@ impl RawClient {
 
     /// Opens a stream. `ack` creates the answer to each message.
     pub async fn stream_acking(&self, ack: impl Fn(&super::Message) -> Option<Payload> + Send + 'static) -> BiStream {
-        let client = BiRequestStreamClient::with_origin(self.transport.clone(), self.origin.clone());
+        let mut client = BiRequestStreamClient::with_origin(self.transport.clone(), self.origin.clone());
+        if self.accepts_gzip {
+            client = client.accept_compressed(CompressionEncoding::Gzip);
+        }
         BiStream::open(client.max_decoding_message_size(LONGEST), ack).await
     }
 }

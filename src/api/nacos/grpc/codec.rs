@@ -1,33 +1,148 @@
-//! The codec of unary calls.
+//! Decodes the request of a unary call, and builds its HTTP response.
+//!
+//! tonic's server cannot send a list that is compressed already, so unary calls do not use it (decision 65). This
+//! follows the specification "gRPC over HTTP2".
 
-use roster_wire::proto::Payload;
-use tonic::codec::{BufferSettings, Codec};
-use tonic_prost::{ProstDecoder, ProstEncoder};
+use std::{convert::Infallible, io::Read as _};
 
-/// Enough for a response without a list. The buffer grows for others.
-const RESPONSE_BYTES: usize = 256;
+use axum::body::{Bytes, HttpBody};
+use flate2::bufread::GzDecoder;
+use futures_util::stream;
+use http_body_util::StreamBody;
+use hyper::{
+    HeaderMap, Response,
+    body::Frame,
+    header::{CONTENT_TYPE, HeaderName, HeaderValue},
+};
+use prost::Message as _;
+use roster_model::limits;
+use roster_wire::{
+    BodyParts, Compression,
+    envelope::{PREFIX_BYTES, write_message},
+    proto::Payload,
+};
+use tonic::{Status, metadata::GRPC_CONTENT_TYPE};
 
-/// Protobuf, with buffers that fit the messages. The default is two buffers of 8 KiB for each call.
-pub(super) struct PayloadCodec {
-    pub(super) request_bytes: usize,
+use crate::nacos::grpc::status;
+
+/// The header that names the compression of a call's messages, in one direction.
+const ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
+/// The header that lists the compressions which its sender can decode.
+const ACCEPT_ENCODING: HeaderName = HeaderName::from_static("grpc-accept-encoding");
+const GZIP: HeaderValue = HeaderValue::from_static("gzip");
+
+/// The compression that the client of a call can decode, according to the `headers` of its request.
+pub(super) fn accepted_compression(headers: &HeaderMap) -> Compression {
+    Compression::accepted(headers.get_all(ACCEPT_ENCODING).iter().map(HeaderValue::as_bytes))
 }
 
-/// Settings for a codec buffer that starts with room for `bytes`. The yield threshold matters only for streams.
-fn buffer(bytes: usize) -> BufferSettings {
-    BufferSettings::new(bytes.max(RESPONSE_BYTES), usize::MAX)
+/// Adds the header that allows compressed messages in a response, unless `compression` is none.
+pub(super) fn announce_compression(headers: &mut HeaderMap, compression: Compression) {
+    if compression == Compression::Gzip {
+        headers.insert(ENCODING, GZIP);
+    }
 }
 
-impl Codec for PayloadCodec {
-    type Encode = Payload;
-    type Decode = Payload;
-    type Encoder = ProstEncoder<Payload>;
-    type Decoder = ProstDecoder<Payload>;
+/// Decodes the first message of a request `body`. Fails with the status that Nacos sends if the message is too long,
+/// incomplete or malformed, or if its compression is unknown.
+pub(super) fn decode(headers: &HeaderMap, body: &Bytes) -> Result<Payload, Status> {
+    let is_gzip = match headers.get(ENCODING).map(HeaderValue::as_bytes) {
+        None | Some(b"identity") => false,
+        Some(b"gzip") => true,
+        Some(other) => return Err(status::unknown_compression(other)),
+    };
+    let ([flag, length @ ..], rest) = body.split_first_chunk::<PREFIX_BYTES>().ok_or_else(status::unreadable)?;
+    let length = u32::from_be_bytes(*length) as usize;
+    if length > limits::MESSAGE_BYTES {
+        return Err(status::too_large(Some(length)));
+    }
+    let message = rest.get(..length).ok_or_else(status::unreadable)?;
+    let message = match flag {
+        0 => body.slice_ref(message),
+        1 if is_gzip => decompress(message)?,
+        _ => return Err(status::unreadable()),
+    };
+    Payload::decode(message).map_err(|_| status::unreadable())
+}
 
-    fn encoder(&mut self) -> Self::Encoder {
-        ProstEncoder::new(buffer(RESPONSE_BYTES))
+/// Decompresses a message. Stops, and fails, as soon as the result exceeds the size limit.
+fn decompress(message: &[u8]) -> Result<Bytes, Status> {
+    let mut plain = Vec::new();
+    let mut decoder = GzDecoder::new(message).take(limits::MESSAGE_BYTES as u64 + 1);
+    decoder.read_to_end(&mut plain).map_err(|_| status::unreadable())?;
+    if plain.len() > limits::MESSAGE_BYTES {
+        return Err(status::too_large(None));
+    }
+    Ok(plain.into())
+}
+
+/// The successful response to a unary call: one message of the class `kind`, and the status `OK`.
+pub(super) fn response(
+    kind: &str,
+    body: &BodyParts,
+    compression: Compression,
+) -> Response<impl HttpBody<Data = Bytes, Error = Infallible> + use<>> {
+    let mut first = Vec::new();
+    let rest = write_message(&mut first, kind, "", body, compression);
+    let is_compressed = first[0] == 1;
+    let data = [Bytes::from(first)].into_iter().chain(rest.into_iter().flatten()).map(Frame::data);
+    let trailers = HeaderMap::from_iter([(Status::GRPC_STATUS, HeaderValue::from_static("0"))]);
+    let mut response = Response::new(StreamBody::new(stream::iter(data.chain([Frame::trailers(trailers)]).map(Ok))));
+    response.headers_mut().insert(CONTENT_TYPE, GRPC_CONTENT_TYPE);
+    if is_compressed {
+        announce_compression(response.headers_mut(), compression);
+    }
+    response
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write as _;
+
+    use flate2::write::GzEncoder;
+    use roster_wire::envelope::payload;
+    use tonic::Code;
+
+    use super::*;
+
+    fn framed(flag: u8, message: &[u8]) -> Bytes {
+        [&[flag], &(message.len() as u32).to_be_bytes()[..], message].concat().into()
     }
 
-    fn decoder(&mut self) -> Self::Decoder {
-        ProstDecoder::new(buffer(self.request_bytes))
+    fn zipped(plain: &[u8]) -> Vec<u8> {
+        let mut encoder = GzEncoder::new(Vec::new(), flate2::Compression::fast());
+        encoder.write_all(plain).expect("in memory");
+        encoder.finish().expect("in memory")
+    }
+
+    fn decoded(encoding: Option<&'static str>, body: &Bytes) -> Result<Payload, Code> {
+        let headers = encoding.map(|name| (ENCODING, HeaderValue::from_static(name))).into_iter().collect();
+        decode(&headers, body).map_err(|status| status.code())
+    }
+
+    #[test]
+    fn a_request_may_be_compressed_if_its_header_says_so() {
+        let request = payload("HealthCheckRequest", "{}");
+        let plain = framed(0, &request.encode_to_vec());
+        let compressed = framed(1, &zipped(&request.encode_to_vec()));
+        for (encoding, body) in
+            [(None, &plain), (Some("identity"), &plain), (Some("gzip"), &plain), (Some("gzip"), &compressed)]
+        {
+            assert_eq!(decoded(encoding, body).as_ref(), Ok(&request), "{encoding:?}");
+        }
+        assert_eq!(decoded(None, &compressed), Err(Code::Unknown));
+        assert_eq!(decoded(Some("zstd"), &plain), Err(Code::Unimplemented));
+    }
+
+    #[test]
+    fn incomplete_and_oversized_requests_are_refused() {
+        let whole = framed(0, &payload("HealthCheckRequest", "{}").encode_to_vec());
+        for end in 0..whole.len() {
+            assert_eq!(decoded(None, &whole.slice(..end)), Err(Code::Unknown), "{end}");
+        }
+        assert_eq!(decoded(Some("gzip"), &framed(1, b"no gzip")), Err(Code::Unknown));
+        let long = vec![0; limits::MESSAGE_BYTES + 1];
+        assert_eq!(decoded(None, &framed(0, &long).slice(..100)), Err(Code::ResourceExhausted));
+        assert_eq!(decoded(Some("gzip"), &framed(1, &zipped(&long))), Err(Code::ResourceExhausted));
     }
 }

@@ -27,12 +27,13 @@ use roster_net::grpc::{
 };
 use roster_ops::watch::Watches;
 use roster_runtime::{
-    connection::{Connection, Connections, Outbound, OutboundBody, Reservation},
+    connection::{Connection, Connections, Outbound, OutboundBody},
     metrics::Metrics,
 };
 use tonic::codec::CompressionEncoding;
-use tower::{Service, service_fn};
+use tower::Service;
 
+use self::request::UnaryResponse;
 use crate::{native::watch_grpc::ServiceWatch, xds::Xds};
 
 /// All gRPC services.
@@ -57,7 +58,7 @@ impl Grpc {
         let watch =
             ServiceWatchServer::new(ServiceWatch { watches }).max_decoding_message_size(limits::STREAM_MESSAGE_BYTES);
         let discovery = Xds::service(connections.clone(), group.clone(), authorizer.clone());
-        let streams = stream::BiStreamService { connections: connections.clone(), metrics: metrics.clone() };
+        let streams = stream::BiStreamService { connections: connections.clone() };
         let unary =
             request::UnaryService { connections: connections.clone(), metrics, group, authorizer: authorizer.clone() };
         Self {
@@ -107,14 +108,17 @@ impl Grpc {
             };
             return infallible(self.watch.clone().call(request).await).map(Body::new);
         }
+        let compression = codec::accepted_compression(request.headers());
+        request.extensions_mut().insert(compression);
         let mut response = match request.uri().path() {
             "/BiRequestStream/requestBiStream" => infallible(self.stream.clone().call(request).await),
             other => status::method_not_found(other).into_http(),
         };
-        match response.extensions_mut().remove::<Arc<Outbound>>() {
-            Some(outbound) => response.map(|_| Body::new(OutboundBody::new(outbound))),
-            None => status::as_nacos(response).map(Body::new),
-        }
+        let Some(outbound) = response.extensions_mut().remove::<Arc<Outbound>>() else {
+            return response.map(Body::new);
+        };
+        codec::announce_compression(response.headers_mut(), compression);
+        response.map(|_| Body::new(OutboundBody::new(outbound)))
     }
 
     /// Reads and answers a unary Nacos call. The memory that is reserved for the response is released only when the
@@ -124,17 +128,20 @@ impl Grpc {
         let Ok((message, reservation)) = self.read_message(body, connection).await else {
             return status::unreadable().into_http();
         };
+        let payload = match codec::decode(&head.headers, &message) {
+            Ok(payload) => payload,
+            Err(status) => return status.into_http(),
+        };
+        let compression = codec::accepted_compression(&head.headers);
         let over_budget = reservation.as_ref().err().copied();
-        // Not the generated server: it boxes three futures for each call, and its handler cannot borrow.
-        let handler =
-            service_fn(|call: tonic::Request<_>| self.unary.request(call.into_inner(), connection, over_budget));
-        let mut server = tonic::server::Grpc::new(codec::PayloadCodec { request_bytes: message.len() })
-            .accept_compressed(CompressionEncoding::Gzip)
-            .max_decoding_message_size(limits::MESSAGE_BYTES);
-        let request = Request::from_parts(head, http_body_util::Full::new(message));
-        let mut response = status::as_nacos(server.unary(handler, request).await);
-        let reserved = response.extensions_mut().remove::<Arc<Reservation>>().and_then(Arc::into_inner);
-        reserved.unwrap_or_default().hold(response)
+        match self.unary.request(&payload, connection, compression, over_budget).await {
+            Ok(UnaryResponse { kind, body, reservation, party }) => {
+                let mut response = reservation.hold(codec::response(kind, &body, compression));
+                response.extensions_mut().insert(party);
+                response
+            }
+            Err(status) => status.into_http(),
+        }
     }
 }
 

@@ -13,17 +13,17 @@ use roster_model::{
     Sdk, ServiceKey,
 };
 use roster_runtime::{
-    Runtime,
-    connection::{BudgetError, Connection, Connections, Reservation, payload},
+    Party, Runtime,
+    connection::{BudgetError, Connection, Connections, Reservation},
     metrics::{Metrics, RequestResult, names},
 };
 use roster_wire as wire;
 use roster_wire::{
-    Body, InstanceOperation, PersistentInstanceOperation, RequestError, RequestType, ResponseShape, ServiceInfo,
-    proto::Payload,
+    Body, BodyParts, Compression, InstanceOperation, PersistentInstanceOperation, RequestError, RequestType,
+    ResponseShape, ServiceInfo, proto::Payload,
 };
 use tokio::time::{Instant, timeout};
-use tonic::{Response, Status};
+use tonic::Status;
 
 use crate::nacos::grpc::{authorization, status};
 
@@ -45,17 +45,29 @@ pub(crate) struct UnaryService {
     pub(super) authorizer: Arc<Authorizer>,
 }
 
+/// The response to a unary request, before it is framed.
+pub(super) struct UnaryResponse {
+    /// Its class name, such as `InstanceResponse`.
+    pub(super) kind: &'static str,
+    pub(super) body: BodyParts,
+    /// Its memory, which stays reserved until it is sent.
+    pub(super) reservation: Reservation,
+    /// Whom admission control charges for the request.
+    pub(super) party: Party,
+}
+
 impl UnaryService {
     /// Handles one unary Nacos request: authenticates it, performs it unless the node is overloaded, and reserves
-    /// memory for the response. With `over_budget` there was no memory to read the request, and it is refused. Refusals
+    /// memory for the response. `compression` is what the client accepts in this call. With `over_budget` there was no memory to read the request, and it is refused. Refusals
     /// are ordinary responses with an error code. `Err` is only for a `ServerCheckRequest` while the node is loading or
     /// catching up, so that the client tries another node.
     pub(super) async fn request(
         &self,
-        payload: Payload,
+        payload: &Payload,
         connection: &Arc<Connection>,
+        compression: Compression,
         over_budget: Option<BudgetError>,
-    ) -> Result<Response<Payload>, Status> {
+    ) -> Result<UnaryResponse, Status> {
         let since = Instant::now();
         let kind = payload.metadata.as_ref().and_then(|metadata| RequestType::of(&metadata.r#type));
         if kind == Some(RequestType::ServerCheck) {
@@ -68,24 +80,20 @@ impl UnaryService {
         if let Some(rules) = &rules {
             connection.login().rules.get_or_insert_with(|| rules.clone());
         }
-        let mut answer = match (over_budget.or_else(|| self.shed(kind?, connection, body_of(&payload))), kind) {
+        let mut answer = match (over_budget.or_else(|| self.shed(kind?, connection, body_of(payload))), kind) {
             (Some(error), _) => Err(overloaded(kind, connection, error)),
-            (_, Some(kind)) => self.answer(kind, &principal, connection, &payload).await,
+            (_, Some(kind)) => self.answer(kind, &principal, connection, payload, compression).await,
             (_, None) => Err(RequestError::state(302, "RequestHandler Not Found")),
         };
         // The permission may have ended while the request was in progress.
         rules.inspect(|rules| self.authorizer.review(&self.connections, connection, rules));
-        let mut reserved = Reservation::default();
-        let bytes = answer.as_ref().map_or(0, Body::len);
-        if let Err(error) = self.connections.reserve(&mut reserved, connection, || principal.party(), bytes) {
+        let mut reservation = Reservation::default();
+        let bytes = answer.as_ref().map_or(0, BodyParts::plain_bytes);
+        if let Err(error) = self.connections.reserve(&mut reservation, connection, || principal.party(), bytes) {
             answer = Err(overloaded(kind, connection, error));
         }
-        let mut response = Response::new(self.render(kind, answer, since));
-        if !reserved.is_empty() {
-            response.extensions_mut().insert(Arc::new(reserved));
-        }
-        response.extensions_mut().insert(principal.party());
-        Ok(response)
+        let (kind, body) = self.render(kind, answer, since);
+        Ok(UnaryResponse { kind, body, reservation, party: principal.party() })
     }
 
     /// Load shedding: on a saturated node, returns the error for a query or registration that has waited too long and
@@ -94,11 +102,11 @@ impl UnaryService {
         let is_shed = self.runtime().admission().is_saturated()
             && match kind {
                 RequestType::ServiceQuery => connection.load().sheds_query(),
-                // Not all SDKs repeat a refused deregistration, so its instance would stay listed.
-                RequestType::Instance if wire::may_deregister(body) => false,
                 RequestType::Instance | RequestType::BatchInstance => {
-                    let publications = self.runtime().reader().views().count_publications(connection.id());
-                    connection.load().sheds_registration(publications)
+                    let publications = || self.runtime().reader().views().count_publications(connection.id());
+                    // Not all SDKs repeat a refused deregistration, so its instance would stay listed.
+                    let may_deregister = || kind == RequestType::Instance && wire::may_deregister(body);
+                    connection.load().sheds_registration(publications) && !may_deregister()
                 }
                 _ => false,
             };
@@ -112,25 +120,30 @@ impl UnaryService {
         self.connections.runtime()
     }
 
-    /// Encodes a result as the payload of the response, and counts the request and its duration in the metrics.
-    fn render(&self, kind: Option<RequestType>, answer: Result<Body, RequestError>, since: Instant) -> Payload {
+    /// Converts a result to the class name and the JSON of the response, and counts the request and its duration in the metrics.
+    fn render(
+        &self,
+        kind: Option<RequestType>,
+        answer: Result<BodyParts, RequestError>,
+        since: Instant,
+    ) -> (&'static str, BodyParts) {
         let code = answer.as_ref().map_or_else(|refusal| refusal.code, |_| 0);
         let response = kind.map_or("ErrorResponse", RequestType::response);
         let (outcome, class, body) = match answer {
             Ok(body) => (RequestResult::Ok, response, body),
             Err(refusal) => match refusal.shape {
-                ResponseShape::Error => (RequestResult::Error, "ErrorResponse", refusal.body()),
+                ResponseShape::Error => (RequestResult::Error, "ErrorResponse", refusal.body().into()),
                 ResponseShape::Typed if kind == Some(RequestType::ServiceList) => {
-                    (RequestResult::Refused, response, refusal.list_body())
+                    (RequestResult::Refused, response, refusal.list_body().into())
                 }
                 ResponseShape::Typed if kind == Some(RequestType::ConfigQuery) => {
-                    (RequestResult::Refused, response, refusal.config_body())
+                    (RequestResult::Refused, response, refusal.config_body().into())
                 }
-                ResponseShape::Typed => (RequestResult::Refused, response, refusal.body()),
+                ResponseShape::Typed => (RequestResult::Refused, response, refusal.body().into()),
             },
         };
         self.metrics.request(kind, outcome, code, since);
-        payload(class, String::new(), body)
+        (class, body)
     }
 
     /// Validates, authorizes and performs a request, with the checks in the order of Nacos. Except for a
@@ -142,12 +155,13 @@ impl UnaryService {
         principal: &Principal,
         connection: &Connection,
         payload: &Payload,
-    ) -> Result<Body, RequestError> {
+        compression: Compression,
+    ) -> Result<BodyParts, RequestError> {
         match kind {
             RequestType::ClusterOnly(name) => {
                 return Err(RequestError::state(502, format!(" invoke {name} from sdk is forbidden")));
             }
-            RequestType::ServerCheck => return Ok(wire::server_check(connection.id())),
+            RequestType::ServerCheck => return Ok(wire::server_check(connection.id()).into()),
             _ => {}
         }
         let now = self.connections.runtime().clock().tick();
@@ -166,7 +180,7 @@ impl UnaryService {
             }
         }
         let app = headers.and_then(|headers| headers.get(APP)).map_or("", String::as_str);
-        self.perform(request, connection, principal, app).await
+        self.perform(request, connection, principal, app, compression).await
     }
 
     /// Registers or deregisters a persistent instance through Raft, and returns the body of the response once that is
@@ -197,9 +211,10 @@ impl UnaryService {
         connection: &Connection,
         principal: &Principal,
         app: &str,
-    ) -> Result<Body, RequestError> {
+        compression: Compression,
+    ) -> Result<BodyParts, RequestError> {
         let client = connection.id().clone();
-        match request.into_inner() {
+        let body = match request.into_inner() {
             wire::Request::HealthCheck => Ok(wire::done()),
             wire::Request::Config(request) => Box::pin(self.config(request, connection, principal)).await,
             wire::Request::Names(request) => Box::pin(self.fuzzy_watch(request, connection, principal)).await,
@@ -225,21 +240,22 @@ impl UnaryService {
                 .await
                 .map(|_| wire::batch_registered()),
             wire::Request::Subscribe { service, clusters, subscribe } => {
-                let asked = clusters.clone();
-                let of = service.clone();
-                let input = if subscribe {
-                    Input::Subscribe { client, service: of, clusters: asked, app: app.into() }
-                } else {
-                    Input::Unsubscribe { client, service: of, clusters: asked }
+                let input = || {
+                    let (client, service, clusters) = (client.clone(), service.clone(), clusters.clone());
+                    if !subscribe {
+                        return Input::Unsubscribe { client, service, clusters };
+                    }
+                    let compression = connection.push_compression();
+                    Input::Subscribe { client, service, clusters, app: app.into(), compression }
                 };
                 let max_bytes = wire::room_for_hosts(&service, &clusters, connection.message_limit());
                 let ask = |runtime: &Runtime| {
-                    let Reply::Snapshot(snapshot) = runtime.handle(input.clone())? else {
+                    let Reply::Snapshot(snapshot) = runtime.handle(input())? else {
                         unreachable!("a subscription is answered with a list")
                     };
                     let snapshot =
                         if subscribe || principal.may_read(&service) { snapshot } else { ListSnapshot::default() };
-                    match runtime.list(&snapshot, max_bytes) {
+                    match runtime.list(&snapshot.with_compression(compression), max_bytes) {
                         // Clients ignore the list in the response to an unsubscription, so an empty one is sent if it
                         // is too long.
                         Err(NodeError::TooLong(_)) if !subscribe => runtime.list(&ListSnapshot::default(), max_bytes),
@@ -248,7 +264,7 @@ impl UnaryService {
                 };
                 let list = self.read(ask).await.map_err(|rejection| unlisted(&rejection, connection, &service))?;
                 let info = ServiceInfo { service: &service, clusters: &clusters, list: &list };
-                Ok(wire::service_view(&info, Some("success")))
+                return Ok(wire::service_view(&info, Some("success")));
             }
             wire::Request::Query { service, clusters, healthy_only } => {
                 let selection =
@@ -256,11 +272,14 @@ impl UnaryService {
                 let max_bytes = wire::room_for_hosts(&service, &clusters, connection.message_limit());
                 let ask = |runtime: &Runtime| {
                     let now = runtime.clock().now();
-                    runtime
-                        .list(&runtime.reader().snapshot(now, &service, Some(&client), selection.clone())?, max_bytes)
+                    let snapshot = runtime.reader().snapshot(now, &service, Some(&client), selection.clone())?;
+                    runtime.list(&snapshot.with_compression(compression), max_bytes)
                 };
                 let list = self.read(ask).await.map_err(|rejection| unlisted(&rejection, connection, &service))?;
-                Ok(wire::service_view(&ServiceInfo { service: &service, clusters: &clusters, list: &list }, None))
+                return Ok(wire::service_view(
+                    &ServiceInfo { service: &service, clusters: &clusters, list: &list },
+                    None,
+                ));
             }
             wire::Request::List { group, page, size } => {
                 // After an error, Spring Cloud Gateway 4.3.0 deletes all its located routes. So old names are better
@@ -270,7 +289,8 @@ impl UnaryService {
                 wire::service_list(count, &names, connection.message_limit())
                     .map_err(|bytes| too_long(connection, bytes, "Ask for fewer services in a page."))
             }
-        }
+        };
+        body.map(BodyParts::from)
     }
 
     /// Waits up to [`CATCHING_UP`] if this node is still catching up with Raft after its start. Fails if the node still

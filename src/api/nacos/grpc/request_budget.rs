@@ -13,12 +13,13 @@ use roster_runtime::{
     Party,
     connection::{BudgetError, Connection, Reservation},
 };
-use roster_wire::proto::{Metadata, Payload};
+use roster_wire::{
+    envelope::PREFIX_BYTES,
+    proto::{Metadata, Payload},
+};
 
 use crate::nacos::grpc::{Grpc, authorization::credentials};
 
-/// Length of the gRPC prefix: a byte that says whether the message is compressed, and the length of the message.
-const PREFIX: usize = 5;
 /// A compressed message unfolds to at most so many times its length (the limit of DEFLATE).
 const INFLATION: usize = 1_032;
 
@@ -74,7 +75,7 @@ impl Grpc {
 /// Whether the gRPC message that starts with these bytes exceeds `limits::MESSAGE_BYTES`, by the length in its prefix
 /// or by the bytes received so far.
 fn is_too_long(begin: &[u8]) -> bool {
-    begin.split_first_chunk::<PREFIX>().is_some_and(|([_, length @ ..], rest)| {
+    begin.split_first_chunk::<PREFIX_BYTES>().is_some_and(|([_, length @ ..], rest)| {
         rest.len().max(u32::from_be_bytes(*length) as usize) > limits::MESSAGE_BYTES
     })
 }
@@ -83,7 +84,7 @@ fn is_too_long(begin: &[u8]) -> bool {
 /// arrived. Empty if it is incomplete, or is not the first field, where all clients write it.
 fn metadata(begin: &[u8]) -> Metadata {
     let read = || {
-        let mut rest = begin.get(PREFIX..)?;
+        let mut rest = begin.get(PREFIX_BYTES..)?;
         let (field, _) = encoding::decode_key(&mut rest).ok()?;
         let length = encoding::decode_varint(&mut rest).ok()? as usize;
         (field == METADATA_FIELD).then(|| Metadata::decode(rest.get(..length)?).ok())?
@@ -104,16 +105,16 @@ fn empty_message(kind: String) -> Bytes {
 
 #[cfg(test)]
 mod tests {
-    use roster_runtime::connection::payload;
+    use roster_wire::envelope::payload;
 
     use super::*;
 
     #[test]
     fn a_message_is_known_by_its_beginning() {
-        let message = payload("InstanceRequest", "10.0.0.1".into(), vec![b' '; 100_000].into()).encode_to_vec();
+        let message = payload("InstanceRequest", vec![b' '; 100_000]).encode_to_vec();
         let whole = [&[0], &(message.len() as u32).to_be_bytes()[..], &message].concat();
         assert_eq!(metadata(&whole[..1_000]).r#type, "InstanceRequest");
-        for cut in 0..30 {
+        for cut in 0..24 {
             assert_eq!(metadata(&whole[..cut]).r#type, "");
         }
         assert!(is_too_long(&[0, 1, 0, 0, 0]) && !is_too_long(&whole));

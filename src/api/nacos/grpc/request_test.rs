@@ -9,10 +9,10 @@ use roster_engine::node::{Input, Membership, NodeSettings, Reply};
 use roster_model::{CommittedChange, CommittedValue, Instance, NodeId, Proposal, ServiceKey};
 use roster_runtime::{
     DataDir, Runtime,
-    connection::{ConnectionSettings, Connections, Limits, Liveness, TransportGuard, payload},
+    connection::{ConnectionSettings, Connections, Limits, Liveness, TransportGuard},
     metrics::Metrics,
 };
-use roster_wire::Setup;
+use roster_wire::{Compression, Setup, envelope::payload};
 use serde_json::{Value, json};
 
 use crate::nacos::grpc::request::UnaryService;
@@ -68,17 +68,17 @@ impl TestClient {
             node_budget: 1 << 20,
             metadata: 1 << 10,
         };
-        let connections = Connections::new(runtime, settings);
+        let metrics = Metrics::install().expect("metrics");
+        let connections = Connections::new(runtime, metrics.clone(), settings);
         let address = SocketAddr::from(([127, 0, 0, 1], 1));
         let transport = connections.accept(address, address);
         let connection = transport.connection();
-        let outbound = connections.outbound(connection);
+        let outbound = connections.outbound(connection, Compression::None);
         let setup = Setup { client_version: "test".into(), labels: Default::default(), negotiates: false };
         connections.register(connection, setup.attributes(), "", &outbound).expect("set up");
         let group = Arc::new(PartitionedGroup { failure, caught_up: Mutex::default(), recovers: Mutex::default() });
         let (runtime, own) = (connections.runtime().clone(), group.clone());
         let authorizer = Authorizer::new(AuthMode::Off, runtime, own, directory.path()).expect("random numbers");
-        let metrics = Metrics::install().expect("metrics");
         let unary = UnaryService {
             connections: connections.clone(),
             metrics,
@@ -90,15 +90,15 @@ impl TestClient {
 
     /// The class of an answer, its error code and its message.
     async fn ask(&self, kind: &str, body: &Value, consistency: &str) -> (String, i64, String) {
-        let mut asked = payload(kind, String::new(), body.to_string().into());
+        let mut asked = payload(kind, body.to_string());
         let headers = &mut asked.metadata.as_mut().expect("metadata").headers;
         headers.insert("consistency".to_owned(), consistency.to_owned());
         headers.insert("app".to_owned(), "shop".to_owned());
         let answer =
-            self.unary.request(asked, self.transport.connection(), None).await.expect("an answer").into_inner();
-        let body: Value = serde_json::from_slice(&answer.body.expect("a body").value).expect("JSON");
+            self.unary.request(&asked, self.transport.connection(), Compression::None, None).await.expect("an answer");
+        let body: Value = serde_json::from_slice(&answer.body.concat()).expect("JSON");
         let message = body["message"].as_str().unwrap_or_default().to_owned();
-        (answer.metadata.expect("metadata").r#type, body["errorCode"].as_i64().expect("a code"), message)
+        (answer.kind.to_owned(), body["errorCode"].as_i64().expect("a code"), message)
     }
 }
 
@@ -178,13 +178,8 @@ async fn a_node_that_is_catching_up_refuses_as_one_that_starts() {
         let expected = if kind == "ServiceListRequest" { ("ServiceListResponse", 0) } else { ("ErrorResponse", 300) };
         assert_eq!((class.as_str(), code), expected, "{kind}: {message}");
     }
-    let check = || {
-        client.unary.request(
-            payload("ServerCheckRequest", String::new(), "{}".into()),
-            client.transport.connection(),
-            None,
-        )
-    };
+    let server_check = payload("ServerCheckRequest", "{}");
+    let check = || client.unary.request(&server_check, client.transport.connection(), Compression::None, None);
     assert!(check().await.is_err(), "new clients try another node");
     runtime.handle(Input::Unavailable("it cannot catch up".into())).expect("never refused");
     assert!(check().await.is_ok());

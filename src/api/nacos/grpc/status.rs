@@ -1,9 +1,8 @@
 //! The few errors that Nacos reports as a gRPC status, with the same codes and texts.
 
-use hyper::{Response, header::HeaderValue};
 use roster_model::limits;
 use roster_wire::peer::Phase;
-use tonic::{Code, Status, body::Body};
+use tonic::{Status, metadata::MetadataValue};
 
 /// The `UNIMPLEMENTED` status for a path that is no gRPC method of this server.
 pub(crate) fn method_not_found(path: &str) -> Status {
@@ -23,38 +22,26 @@ pub(crate) fn refused_in(phase: Phase) -> Result<(), Status> {
     }
 }
 
-/// Rewrites the statuses with which tonic refuses an oversized message (`OUT_OF_RANGE`) or an undecodable one
-/// (`INTERNAL`) to those that Nacos sends. Other responses are returned unchanged.
-pub(crate) fn as_nacos(mut response: Response<Body>) -> Response<Body> {
-    let Some(status) = Status::from_header_map(response.headers()) else {
-        return response;
-    };
-    let answer = match status.code() {
-        Code::OutOfRange => {
-            let size = status.message().split_whitespace().find_map(|word| word.parse::<u64>().ok());
-            let size = size.map_or(String::new(), |size| format!(": {size}"));
-            Status::resource_exhausted(format!("gRPC message exceeds maximum size {}{size}", limits::MESSAGE_BYTES))
-        }
-        Code::Internal => unreadable(),
-        _ => return response,
-    };
-    let headers = response.headers_mut();
-    headers.remove("grpc-status-details-bin");
-    if answer.add_header(headers).is_err() {
-        headers.insert("grpc-status", HeaderValue::from(answer.code() as i32));
-    }
-    response
+/// The `RESOURCE_EXHAUSTED` status for a message above the size limit. `bytes` is its length, if that is known.
+pub(crate) fn too_large(bytes: Option<usize>) -> Status {
+    let size = bytes.map_or(String::new(), |bytes| format!(": {bytes}"));
+    Status::resource_exhausted(format!("gRPC message exceeds maximum size {}{size}", limits::MESSAGE_BYTES))
+}
+
+/// The `UNIMPLEMENTED` status for a request whose `grpc-encoding` is `name`. As gRPC requires, it says what is
+/// supported.
+pub(crate) fn unknown_compression(name: &[u8]) -> Status {
+    let name = name.escape_ascii();
+    let mut status = Status::unimplemented(format!("The compression '{name}' is not supported. Use gzip or none"));
+    status.metadata_mut().insert("grpc-accept-encoding", MetadataValue::from_static("gzip,identity"));
+    status
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use tonic::Code;
 
-    fn rewritten(status: Status) -> (Code, String) {
-        let answer = as_nacos(status.into_http());
-        let status = Status::from_header_map(answer.headers()).expect("a status");
-        (status.code(), status.message().to_owned())
-    }
+    use super::*;
 
     #[test]
     fn only_a_node_that_loads_refuses_clients() {
@@ -64,16 +51,7 @@ mod tests {
     }
 
     #[test]
-    fn decoder_failures_speak_nacos() {
-        let oversized = "Error, decoded message length too large: found 10485761 bytes, the limit is: 10485760 bytes";
-        assert_eq!(
-            rewritten(Status::out_of_range(oversized)),
-            (Code::ResourceExhausted, "gRPC message exceeds maximum size 10485760: 10485761".into())
-        );
-        assert_eq!(
-            rewritten(Status::internal("failed to decode Protobuf message")),
-            (Code::Unknown, "Application error processing RPC".into())
-        );
-        assert_eq!(rewritten(Status::unavailable("x")), (Code::Unavailable, "x".into()));
+    fn an_oversized_message_is_refused_in_the_words_of_nacos() {
+        assert_eq!(too_large(Some(10_485_761)).message(), "gRPC message exceeds maximum size 10485760: 10485761");
     }
 }

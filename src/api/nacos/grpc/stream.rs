@@ -4,13 +4,9 @@ use std::sync::Arc;
 
 use futures_util::stream;
 use hyper::http::uri::Authority;
-use roster_engine::node::Reply;
 use roster_model::CloseReason;
 use roster_net::grpc::bi_request_stream_server;
-use roster_runtime::{
-    connection::{Connection, Connections, Outbound, ReadGuard},
-    metrics::Metrics,
-};
+use roster_runtime::connection::{Connection, Connections, Outbound, ReadGuard};
 use roster_wire as wire;
 use roster_wire::proto::Payload;
 use tonic::{Code, Request, Response, Status, Streaming, async_trait};
@@ -20,7 +16,6 @@ use crate::nacos::grpc::status;
 /// The gRPC service `BiRequestStream`.
 pub(crate) struct BiStreamService {
     pub(super) connections: Arc<Connections>,
-    pub(super) metrics: Arc<Metrics>,
 }
 
 #[async_trait]
@@ -40,10 +35,10 @@ impl bi_request_stream_server::BiRequestStream for BiStreamService {
         if reading.is_excessive() {
             return Err(Status::resource_exhausted("this connection has too many streams"));
         }
-        let outbound = self.connections.outbound(&connection);
+        let compression = request.extensions().get().copied().unwrap_or_default();
+        let outbound = self.connections.outbound(&connection, compression);
         let reader = InboundStream {
             connections: self.connections.clone(),
-            metrics: self.metrics.clone(),
             connection,
             outbound: outbound.clone(),
             main: false,
@@ -61,7 +56,6 @@ impl bi_request_stream_server::BiRequestStream for BiStreamService {
 /// Reads the messages of the client on one stream.
 struct InboundStream {
     connections: Arc<Connections>,
-    metrics: Arc<Metrics>,
     connection: Arc<Connection>,
     outbound: Arc<Outbound>,
     /// Whether pushes are sent on this stream.
@@ -107,9 +101,7 @@ impl InboundStream {
             let Some((request_id, success)) = wire::ack(body) else {
                 return;
             };
-            if let Ok(Reply::Acked(Some(delay))) = self.connections.acked(&self.connection, request_id, success) {
-                self.metrics.push_delay(delay);
-            }
+            self.connections.acked(&self.connection, request_id, success);
         } else {
             // The Node.js SDK sends health checks here and expects no response. Unknown messages are ignored too.
             tracing::trace!(connection = %self.connection.id(), kind = %metadata.r#type, "ignored on the stream");

@@ -117,3 +117,19 @@ fn there_are_no_non_voters_before_the_cluster_version_allows_them() {
     assert_refused(&change(&mut cluster, 0, join), "need cluster version 3");
     assert_refused(&set_suffrage(&mut cluster, 1, Suffrage::NonVoter), "need cluster version 3");
 }
+
+#[test]
+fn a_promoted_node_keeps_its_vote_with_an_emptied_disk_although_its_setting_is_unchanged() {
+    let mut cluster = started(None);
+    let node = add_non_voter(&mut cluster);
+    assert_is_non_voter(&mut cluster, node, 3);
+    assert_eq!(set_suffrage(&mut cluster, node, Suffrage::Voter), Answer::Done);
+    let all = [0, 1, 2, node];
+    cluster.until("it votes", BOUND, |cluster| is_whole(cluster, &all));
+
+    let before = cluster.seen[node].id;
+    cluster.crash(node, true, false);
+    cluster.machines[node].lock().wipe();
+    cluster.start(node);
+    cluster.until("it votes again", BOUND, |cluster| cluster.seen[node].id != before && is_whole(cluster, &all));
+}
