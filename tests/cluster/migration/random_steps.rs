@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
 
 use super::{Sides, with_both_versions};
-use crate::support::{RawClient, eventually};
+use crate::support::{DEADLINE, POLL_PAUSE, RawClient, eventually};
 
 const CONFIG: &str = "/nacos/v1/cs/configs?group=DEFAULT_GROUP&dataId=";
 /// The most random actions of one migration.
@@ -112,13 +113,14 @@ impl<'a> Walk<'a> {
             "new provider" => self.new_provider = None,
             "subscriber" if begins => _ = self.subscriber.insert(node.connect("gateway").await).subscribe("old").await,
             "subscriber" => self.subscriber = None,
-            step => return self.step(step).await && ["finish", "abort"].contains(&step),
+            step => return self.step(step).await.is_ok() && ["finish", "abort"].contains(&step),
         }
         false
     }
 
-    /// Runs a step, and returns whether it succeeded. If it has ended the migration, nothing may be lost.
-    async fn step(&self, step: &str) -> bool {
+    /// Runs a step. The error is the refusal, with its blockers. If the step has ended the migration, nothing may be
+    /// lost.
+    async fn step(&self, step: &str) -> Result<(), String> {
         let Sides { nacos, node, cli, .. } = self.sides;
         let uses_old = match &self.subscriber {
             Some(client) => self.has_old_provider && !client.subscribe("old").await.is_empty(),
@@ -128,7 +130,7 @@ impl<'a> Walk<'a> {
         let context = format!("{}: {said}", self.log);
         if !succeeded {
             assert!(said.contains("is not safe now"), "{context}");
-            return false;
+            return Err(said);
         }
         let (survivor, betas) = match step {
             "finish" => {
@@ -139,7 +141,7 @@ impl<'a> Walk<'a> {
                 assert!(!uses_old && self.new_provider.is_none(), "{context}");
                 (Side::Nacos, nacos.state().betas.values().map(Value::to_string).collect::<String>())
             }
-            _ => return true,
+            _ => return Ok(()),
         };
         assert!(self.beta.as_deref().is_none_or(|beta| betas.contains(beta)), "the beta is {betas}; {context}");
         // If both sides wrote a config, timing decides which of their last writes stays.
@@ -147,7 +149,16 @@ impl<'a> Walk<'a> {
             let found = self.read(survivor, name).await;
             assert!(last.values().any(|content| *content == found), "{name} is {found:?}; {context}");
         }
-        true
+        Ok(())
+    }
+
+    /// Repeats a step until its blockers are gone.
+    async fn step_when_unblocked(&self, step: &str) {
+        let end = Instant::now() + DEADLINE;
+        while let Err(refusal) = self.step(step).await {
+            assert!(Instant::now() < end, "{}: {refusal}", self.log);
+            sleep(POLL_PAUSE).await;
+        }
     }
 
     fn stop_applications(&mut self) {
@@ -160,11 +171,11 @@ impl<'a> Walk<'a> {
     async fn end_with(&mut self, last_step: &str) {
         self.log.push_str(&format!(", end with {last_step}"));
         self.stop_applications();
-        eventually(&self.log, async || self.step("switch-config --back").await).await;
+        self.step_when_unblocked("switch-config --back").await;
         let theirs = self.read(Side::Nacos, "shared").await;
         self.write(Side::Roster, "shared", theirs.as_deref()).await;
         for step in ["switch-config", last_step] {
-            eventually(&self.log, async || self.step(step).await).await;
+            self.step_when_unblocked(step).await;
         }
     }
 
