@@ -16,7 +16,7 @@ use roster_auth::Credentials;
 
 use crate::http::is_from_own_page;
 
-// Headers of Nacos clients. Each request is searched for them, and a text would have to be parsed each time.
+// Headers of Nacos clients. They are constants, because a name that is given as a string is parsed again for each request.
 const CLIENT_VERSION: HeaderName = HeaderName::from_static("client-version");
 const ACCESS_TOKEN: HeaderName = HeaderName::from_static("accesstoken");
 const APP: HeaderName = HeaderName::from_static("app");

@@ -287,8 +287,9 @@ impl Distro {
 
     /// Forgets a batch of expired tombstones. A tombstone that a member may still lack is kept.
     ///
-    /// For a member that is long gone, that holds only for HTTP clients. The member may have owned those, and would bring
-    /// them back after a pause. Of a gRPC client it has only a replica, which anti-entropy removes.
+    /// A member that is long gone keeps only the tombstones of HTTP clients from expiring. That member may have owned
+    /// such a client, and would publish the client again after a pause. Of a gRPC client, the member has only a replica,
+    /// which anti-entropy removes.
     fn forget_expired(&mut self, now: Tick, members: &mut Members) {
         if !members.is_fully_connected(now) {
             self.last_disruption = now;

@@ -327,8 +327,9 @@ impl Members {
         })
     }
 
-    /// Whether a client that subscribed at `subscribed` may have come from a member whose clock this node has not heard
-    /// since. Clients leave a lost member within [`ALONE_MILLIS`], so an earlier loss does not count.
+    /// Whether a client that subscribed at `subscribed` may have come from a member that is still absent. This node does
+    /// not know how far the clock of such a member is ahead. Clients leave a lost member within [`ALONE_MILLIS`], so a
+    /// member that was lost longer before the subscription does not count.
     pub(crate) fn may_have_come_from_absent(&self, subscribed: Tick) -> bool {
         let mut absences = self.all.iter().filter_map(|member| member.absent_since);
         absences.any(|since| (since..since + ALONE_MILLIS).contains(&subscribed))

@@ -234,7 +234,8 @@ impl Node {
         }
         let until = loading.until.filter(|_| loading.is_dialing)?;
         if self.members.is_list_incomplete() {
-            // Members leave the publications of reachable owners to those, so the unknown ones are missing here.
+            // A member does not send the publications of another owner that is reachable. So this node still lacks the
+            // publications of the members that it does not know yet.
             return Some(until);
         }
         let lacking = self.members.all.iter().filter(|member| member.replicas_verified.is_none());

@@ -36,7 +36,7 @@ const CONTROL_MESSAGES: usize = 16;
 pub struct Outbound {
     /// Address of this server, which each push contains.
     local: CompactString,
-    /// What the client has announced for this stream.
+    /// The compression that the client accepts on this stream, according to its header `grpc-accept-encoding`.
     pub(super) compression: Compression,
     /// Bytes of pushes that may wait.
     budget: usize,
