@@ -54,6 +54,8 @@ impl Source {
 pub(super) async fn link(from: u16, to: u16) -> JoinSet<()> {
     let mut tasks = JoinSet::new();
     for offset in [0, GRPC_OFFSET] {
+        // A process that another test is just starting has a copy of the former listener, until it runs its program.
+        eventually("the port is free", async || roster_process::is_free_port(from + offset)).await;
         let listener = TcpListener::bind(("127.0.0.1", from + offset)).await.expect("listens");
         tasks.spawn(async move {
             let mut connections = JoinSet::new();
