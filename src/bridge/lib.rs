@@ -79,7 +79,7 @@ impl Bridges {
     /// Builds the record of a new origin, for the caller to propose. Fails if this node is no member of the Raft group.
     pub fn new_origin(&self, name: &str, settings: OriginSettings) -> Result<Origin, GroupError> {
         let mark = self.mark()?;
-        Ok(Origin { name: name.into(), settings: Some(settings), mark, stale_since: None, configs_switched: false })
+        Ok(Origin { name: name.into(), settings: Some(settings), mark, ..Origin::default() })
     }
 
     /// The origin label of this cluster, derived from the id of its Raft group. Exports and requests carry the label,

@@ -173,10 +173,12 @@ impl BridgeTask {
         self.runtime().reader().origins().get(&self.origin.name).filter(|origin| origin.settings.is_some()).map(read)
     }
 
-    /// Whether the task may keep running: false for an import whose origin has other settings by now. An export is
-    /// never restarted for that, because its instances would vanish from Nacos. It picks up new settings by itself.
+    /// Whether the task may keep running: false for an import whose origin has other settings by now, or has ended and
+    /// started again. An export is never restarted for that, because its instances would vanish from Nacos. It picks up
+    /// new settings by itself.
     pub(super) fn is_current(&self) -> bool {
-        let is_same = self.latest(|origin| origin.settings == self.origin.settings);
+        let is_same = self
+            .latest(|origin| origin.settings == self.origin.settings && origin.incarnation == self.origin.incarnation);
         self.direction == Direction::Export || is_same.unwrap_or(self.origin.settings.is_none())
     }
 

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::{CommittedKey, FormerConfig, Metadata, Millis, Proposal};
 
 /// Another registry.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Origin {
     /// [`Origin::NACOS`], [`Origin::KUBERNETES`], or the name of a site.
     pub name: CompactString,
@@ -20,6 +20,10 @@ pub struct Origin {
     pub stale_since: Option<Millis>,
     /// Only for Nacos: whether configs are changed in Roster now.
     pub configs_switched: bool,
+    /// Grows each time this node sees the origin start, so that a bridge notices a new start with the same settings.
+    /// Each node counts for itself: the number is neither stored nor replicated.
+    #[serde(skip)]
+    pub incarnation: u64,
 }
 
 impl Origin {

@@ -198,6 +198,7 @@ fn origins() -> [Box<Origin>; 4] {
                 mark: "m".into(),
                 stale_since: Some(5),
                 configs_switched: true,
+                incarnation: 0,
             })
         })
 }

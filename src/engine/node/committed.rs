@@ -32,7 +32,10 @@ impl Node {
                 CommittedChange::Put(CommittedValue::Switch(switch)) => self.switch(|all| all.set(switch)),
                 CommittedChange::Gone(CommittedKey::Switch(name)) => self.switch(|all| all.reset(&name)),
                 CommittedChange::Put(CommittedValue::ClusterVersion(version)) => self.cluster_version = version,
-                CommittedChange::Put(CommittedValue::Origin(origin)) => {
+                CommittedChange::Put(CommittedValue::Origin(mut origin)) => {
+                    origin.incarnation = self.reader.origins().get(&origin.name).map_or(0, |known| {
+                        known.incarnation + u64::from(known.settings.is_none() && origin.settings.is_some())
+                    });
                     Arc::make_mut(&mut self.reader.origins.write()).insert(origin.name.clone(), *origin);
                     self.registry.set_origins(now.tick, self.reader.origins().values());
                 }

@@ -282,3 +282,26 @@ async fn users_keep_their_passwords_and_rights() {
     )
     .await;
 }
+
+#[tokio::test]
+async fn a_start_right_after_an_abort_makes_a_new_first_copy() {
+    with_both_versions(&[], async |sides| {
+        let Sides { nacos, node, cli, .. } = &*sides;
+        let start = json!({"urls": cli.source, "login": cli.source_login}).to_string();
+        node.ok("POST", "/roster/v1/migration/start", &start).await;
+        for round in 0..4 {
+            // Roster must have forgotten its copy of the round before. Otherwise this one counts as removed in Roster.
+            let content = format!("round {round}");
+            cli.status_says("following").await;
+            nacos.change(|state| state.publish("app", &content, PLAIN));
+            sides.shows(&format!("{CONFIG}app"), &[&content]).await;
+
+            // Requests over HTTP are fast enough to fit between two checks of the supervisor of the bridges.
+            node.ok("POST", "/roster/v1/migration/abort", r#"{"force": true}"#).await;
+            nacos.state().remove("app");
+            node.ok("DELETE", &format!("{CONFIG}app"), "").await;
+            node.ok("POST", "/roster/v1/migration/start", &start).await;
+        }
+    })
+    .await;
+}

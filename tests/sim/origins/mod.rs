@@ -72,13 +72,7 @@ fn key(name: &str) -> ServiceKey {
 
 fn linked(site: &str, priority: u32, hold: Millis, is_stale: bool) -> Origin {
     let settings = Some(OriginSettings::Site(SiteLink { priority, hold, ..SiteLink::default() }));
-    Origin {
-        name: site.into(),
-        settings,
-        mark: "us".into(),
-        stale_since: is_stale.then_some(1),
-        configs_switched: false,
-    }
+    Origin { name: site.into(), settings, mark: "us".into(), stale_since: is_stale.then_some(1), ..Origin::default() }
 }
 
 fn put(value: CommittedValue) -> Input {
