@@ -144,3 +144,14 @@ fn all_permissions_are_documented() {
     }
     check_page("permissions.md", &lines);
 }
+
+#[test]
+fn all_error_reasons_are_documented() {
+    let mut lines = vec!["\n| `reason` | Meaning |\n|---|---|".to_owned()];
+    let schema = schemars::schema_for!(roster_schema::ErrorCode);
+    for reason in schema.get("oneOf").and_then(|reasons| reasons.as_array()).expect("one schema for each reason") {
+        let text = |member: &str| reason[member].as_str().expect("a text");
+        lines.push(format!("| `{}` | {} |", text("const"), escape(text("description"))));
+    }
+    check_page("errors.md", &lines);
+}

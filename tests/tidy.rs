@@ -1,9 +1,10 @@
-//! Checks the rules that no compiler checks: a deterministic engine, unique type names, and paths in the documentation.
+//! Checks the rules that no compiler checks: a deterministic engine, unique type names, complete translations, and
+//! paths in the documentation.
 //!
 //! `rules_notice_what_they_forbid` shows that the rules can fail.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fs,
     path::{Path, PathBuf},
 };
@@ -115,6 +116,82 @@ fn no_test_sleeps_to_wait_for_something() {
     }
 }
 
+/// The messages of a Fluent file by their id, each with the names of its variables.
+fn messages(file: &str) -> BTreeMap<&str, BTreeSet<&str>> {
+    let mut all: Vec<(&str, BTreeSet<&str>)> = Vec::new();
+    for line in file.lines().filter(|line| !line.starts_with('#')) {
+        // An indented line continues the message above.
+        if let Some((id, _)) = line.split_once(" =").filter(|_| !line.starts_with(' ')) {
+            all.push((id, BTreeSet::new()));
+        }
+        let variables = line.split('$').skip(1).filter_map(|rest| rest.split([' ', '}']).next());
+        if let Some((_, known)) = all.last_mut() {
+            known.extend(variables);
+        }
+    }
+    all.into_iter().collect()
+}
+
+/// The messages that code or a template asks for, each with the names of the variables that it gives.
+fn used_messages(code: &str) -> Vec<(&str, BTreeSet<&str>)> {
+    let mut all = Vec::new();
+    for call in code.split("phrase!(").skip(1) {
+        let mut arguments = call.split(')').next().unwrap_or_default().split(',').skip(1).map(str::trim);
+        let id = arguments.next().unwrap_or_default().trim_matches('"');
+        all.push((id, arguments.filter(|name| !name.is_empty()).collect()));
+    }
+    for (method, variables) in [(".t(", 0), (".t_with(", 1)] {
+        for call in code.split(method).skip(1) {
+            let mut literals = call.split('"').skip(1).step_by(2);
+            all.push((literals.next().unwrap_or_default(), literals.take(variables).collect()));
+        }
+    }
+    all
+}
+
+#[test]
+fn each_message_is_translated_and_gets_its_variables() {
+    for ((path, english), (_, chinese)) in
+        files_below("src/locales/en", "ftl").iter().zip(files_below("src/locales/zh", "ftl"))
+    {
+        let defined = messages(english);
+        assert_eq!(defined, messages(&chinese), "{}", path.display());
+        let name = path.file_stem().expect("a name").to_string_lossy();
+        // The messages of errors are named by their codes. `error.rs` has the test for that.
+        if name == "api" {
+            continue;
+        }
+        let mut files = sources(&format!("src/{name}"));
+        if name == "console" {
+            files.extend(files_below("src/console/templates", "html"));
+        }
+        let mut unused: BTreeSet<&str> = defined.keys().copied().collect();
+        for (file, code) in &files {
+            for (id, variables) in used_messages(code) {
+                assert_eq!(defined.get(id), Some(&variables), "{id} in {}", file.display());
+                unused.remove(id);
+            }
+        }
+        assert!(unused.is_empty(), "nothing uses these messages of {}: {unused:?}", path.display());
+    }
+}
+
+#[test]
+fn the_console_has_the_icons_that_it_uses() {
+    let files = [sources("src/console"), files_below("src/console/templates", "html")].concat();
+    let (_, icons) = files.iter().find(|(path, _)| path.ends_with("icons.html")).expect("the icons");
+    for (path, text) in &files {
+        for call in text.split("icon(\"").skip(1).chain(text.split("::empty(\"").skip(1)) {
+            let name = call.split('"').next().unwrap_or_default();
+            assert!(
+                icons.contains(&format!("\"icon-{name}\"")),
+                "{} needs {name}; run src/console/vendor/update",
+                path.display()
+            );
+        }
+    }
+}
+
 #[test]
 fn the_changelog_has_its_form() {
     let text = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("CHANGELOG.md")).expect("a changelog");
@@ -162,5 +239,7 @@ fn rules_notice_what_they_forbid() {
     ];
     let files = files.map(|(path, text)| (PathBuf::from(path), text.to_owned()));
     assert_eq!(duplicate_types(&files).into_keys().collect::<Vec<_>>(), ["A"]);
+    let file = "# $no\na = { $b }\n    and { $c }\nd = e";
+    assert_eq!(Vec::from_iter(messages(file)), used_messages(r#"x.t("d"); phrase!(language, "a", b, c)"#));
     assert_eq!(paths("See `src/a` and `b/c.rs`, not `d` or e.rs:\n```sh\ncargo test src/f\n```"), ["src/a", "b/c.rs"]);
 }

@@ -20,3 +20,5 @@ pub mod http;
 pub mod nacos;
 mod native;
 pub mod xds;
+
+roster_model::catalog!("api");

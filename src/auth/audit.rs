@@ -17,6 +17,7 @@ use std::{
 use compact_str::CompactString;
 use parking_lot::Mutex;
 use roster_model::{Language, Millis, phrase};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -29,7 +30,7 @@ const MERGED: &str = "audit.new";
 const OLDER: &str = "audit.old";
 
 /// A change, or refused requests of one kind within a minute.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct AuditEntry {
     /// Wall clock time in milliseconds since 1970.
     pub at: Millis,
@@ -67,17 +68,17 @@ impl AuditEntry {
         let new = members(after);
         if before == after || (400..500).contains(status) {
             return match status {
-                _ if *count > 1 => phrase!(language, "refused {count} times: {asked}", "被拒绝 {count} 次：{asked}"),
-                400..500 => phrase!(language, "refused: {asked}", "被拒绝：{asked}"),
-                500.. => phrase!(language, "failed, or unknown: {asked}", "失败或结果未知：{asked}"),
+                _ if *count > 1 => phrase!(language, "refused-times", count, asked),
+                400..500 => phrase!(language, "refused", asked),
+                500.. => phrase!(language, "failed-or-unknown", asked),
                 _ if before.is_null() => asked,
-                _ => phrase!(language, "no visible change: {asked}", "没有可见的变化：{asked}"),
+                _ => phrase!(language, "no-visible-change", asked),
             };
         } else if old.is_empty() && new.is_empty() {
             return format!("{before} -> {after}");
         }
         let names: BTreeSet<&String> = old.keys().chain(new.keys()).collect();
-        let shown = |value: Option<&Value>| value.map_or_else(|| phrase!(language, "nothing", "无"), Value::to_string);
+        let shown = |value: Option<&Value>| value.map_or_else(|| phrase!(language, "nothing"), Value::to_string);
         let changes =
             names.into_iter().map(|name| format!("{name}: {} -> {}", shown(old.get(name)), shown(new.get(name))));
         changes.collect::<Vec<_>>().join(", ")

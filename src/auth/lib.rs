@@ -32,7 +32,7 @@ use std::{
 pub use admin_reset::request_admin_reset;
 use compact_str::CompactString;
 pub use first_admin::{FirstAdmin, PASSWORD_FILE};
-pub use password::{PasswordError, check_new_password};
+pub use password::{PASSWORD_BYTES, PASSWORD_CHARACTERS, PasswordError, check_new_password};
 pub use permission_check::{Authorized, COMMAND_LINE_AGENT, Principal};
 pub use refusals::Refusal;
 use refusals::Refusals;
@@ -54,6 +54,8 @@ use crate::{
     permission_check::PrincipalKind,
     revocation::UdpSubscriptions,
 };
+
+roster_model::catalog!("auth");
 
 /// Whether permissions are needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, strum::Display)]

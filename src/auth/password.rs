@@ -15,11 +15,11 @@ use thiserror::Error;
 use tokio::time::{Instant, timeout_at};
 
 /// Longest password, in bytes. Nacos has the same limit, because bcrypt ignores all further bytes.
-pub(crate) const PASSWORD_BYTES: usize = 72;
+pub const PASSWORD_BYTES: usize = 72;
 /// The maximum number of checked passwords that are remembered.
 const MAX_CACHED_CHECKS: usize = 10_000;
 /// Shortest password that the console and the command line set, in characters. The API of Nacos accepts any.
-const PASSWORD_CHARACTERS: usize = 8;
+pub const PASSWORD_CHARACTERS: usize = 8;
 /// How long a check waits for its turn.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Checked for unknown users, so that the time of the answer does not tell whether a user exists. Nobody knows the

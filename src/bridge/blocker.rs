@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use roster_model::{Language, phrase};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use strum::{Display, EnumString, VariantNames};
 
@@ -9,7 +11,7 @@ use strum::{Display, EnumString, VariantNames};
 const EXAMPLES: usize = 10;
 
 /// A command that blockers can refuse.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Display, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Display, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 #[strum(serialize_all = "kebab-case")]
 pub enum OriginStep {
@@ -25,7 +27,19 @@ pub enum OriginStep {
 
 /// What a blocker is about. Operators waive it by this name, such as `gray-releases`.
 #[derive(
-    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Display, EnumString, VariantNames, Serialize, Deserialize,
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Display,
+    EnumString,
+    VariantNames,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[serde(rename_all = "kebab-case")]
 #[strum(serialize_all = "kebab-case")]
@@ -89,7 +103,7 @@ impl BlockerKind {
 }
 
 /// All cases of one kind that stand in the way of a step.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Blocker {
     /// What it is about.
     pub kind: BlockerKind,
@@ -113,36 +127,40 @@ impl Blocker {
         })
     }
 
-    /// One line for operators: the name of the blocker, the steps that it refuses, and what it means.
-    pub fn summary(&self) -> String {
+    /// What the blocker means, such as "3 clients remain on Nacos".
+    pub fn meaning(&self, language: Language) -> String {
         let count = self.count;
-        let meaning = match self.kind {
-            BlockerKind::Clients => format!("{count} clients remain on Nacos"),
-            BlockerKind::Instances => format!("{count} instances of Nacos are still listed"),
-            BlockerKind::Exported => {
-                format!("{count} instances are registered in Roster and would vanish from Nacos; move them back first")
-            }
-            BlockerKind::Subscribers => format!("{count} subscribers would be left without an instance to call"),
-            BlockerKind::Configs => format!("{count} configs are not the same on both sides"),
-            BlockerKind::RosterConfigs => format!("{count} changes of configs are only in Roster"),
-            BlockerKind::RosterData => format!("{count} persistent instances or gray releases are only in Roster"),
-            BlockerKind::GrayReleases => format!("{count} gray releases are only in Nacos"),
-            BlockerKind::Accounts => format!("{count} users, roles or permissions are not copied"),
-            BlockerKind::NotCopied => format!("{count} things are not copied"),
-            BlockerKind::UncheckedClients => "clients may remain on Nacos".into(),
-            BlockerKind::UncheckedSubscribers => "some nodes of Roster do not name their subscribers".into(),
-            BlockerKind::UncheckedGrayReleases => "Nacos may have gray releases that it does not show".into(),
-            BlockerKind::UncheckedData => "the data of both sides cannot be compared".into(),
-        };
-        let steps: Vec<_> = self.steps.iter().map(OriginStep::to_string).collect();
-        format!("{} (blocks {}): {meaning}", self.kind, steps.join(", "))
+        match self.kind {
+            BlockerKind::Clients => phrase!(language, "clients", count),
+            BlockerKind::Instances => phrase!(language, "instances", count),
+            BlockerKind::Exported => phrase!(language, "exported", count),
+            BlockerKind::Subscribers => phrase!(language, "subscribers", count),
+            BlockerKind::Configs => phrase!(language, "configs", count),
+            BlockerKind::RosterConfigs => phrase!(language, "roster-configs", count),
+            BlockerKind::RosterData => phrase!(language, "roster-data", count),
+            BlockerKind::GrayReleases => phrase!(language, "gray-releases", count),
+            BlockerKind::Accounts => phrase!(language, "accounts", count),
+            BlockerKind::NotCopied => phrase!(language, "not-copied", count),
+            BlockerKind::UncheckedClients => phrase!(language, "unchecked-clients"),
+            BlockerKind::UncheckedSubscribers => phrase!(language, "unchecked-subscribers"),
+            BlockerKind::UncheckedGrayReleases => phrase!(language, "unchecked-gray-releases"),
+            BlockerKind::UncheckedData => phrase!(language, "unchecked-data"),
+        }
+    }
+
+    /// One line for operators: the name of the blocker, the steps that it refuses, and what it means.
+    pub fn summary(&self, language: Language) -> String {
+        let kind = self.kind;
+        let meaning = self.meaning(language);
+        let steps = self.steps.iter().map(OriginStep::to_string).collect::<Vec<_>>().join(", ");
+        phrase!(language, "summary", kind, steps, meaning)
     }
 }
 
 /// The summary, and a line for each example. Control characters in the names that clients have chosen are replaced.
 impl fmt::Display for Blocker {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str(&self.summary())?;
+        out.write_str(&self.summary(Language::English))?;
         self.examples.iter().try_for_each(|example| write!(out, "\n    {}", example.replace(char::is_control, "?")))
     }
 }

@@ -37,6 +37,8 @@ use tokio::{task::JoinSet, time::sleep};
 
 use self::task::{BridgeReport, BridgeTask, Direction};
 
+roster_model::catalog!("bridge");
+
 /// Pause between two checks of which bridges this node has to run.
 const PAUSE: Duration = Duration::from_millis(200);
 /// The number of nodes that register Roster's instances in Nacos. Nacos lists equal instances once and keeps them while

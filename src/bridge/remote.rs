@@ -38,6 +38,9 @@ pub enum BridgeError {
     /// What the operator asked for cannot work.
     #[error("{0}")]
     Invalid(String),
+    /// Blockers refuse a step. The text names them.
+    #[error("{0}")]
+    Blocked(String),
     /// The server does not answer, or the connection broke.
     #[error("{0}")]
     Unreachable(String),

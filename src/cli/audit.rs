@@ -5,10 +5,9 @@ use std::{process::ExitCode, time::Duration};
 use clap::Args;
 use roster_auth::audit::AuditEntry;
 use roster_model::Language;
-use roster_process::terminal::print;
-use serde::Deserialize;
+use roster_ops::audit::{AuditReport, NodeAuditEntry};
 
-use crate::{ApiArgs, items, moment, printable, say_missing, table};
+use crate::{ApiArgs, moment, row, say_missing, table};
 
 /// Show who changed what. Asks all nodes, because each one has the changes that were requested from it.
 #[derive(Args)]
@@ -51,28 +50,13 @@ pub(super) async fn run(args: AuditArgs) -> anyhow::Result<ExitCode> {
         ("within", &within),
         ("limit", &limit),
     ];
-    let answer = args.target.get("/access/audit", &query).await?;
-    if args.target.json {
-        print(format_args!("{answer}"))?;
-        return Ok(ExitCode::SUCCESS);
-    }
+    let report: AuditReport = args.target.get("/access/audit", &query).await?;
     let mut table = table(&["TIME", "USER", "FROM", "OPERATION", "FOR", "STATUS", "CHANGE"]);
-    for entry in items(&answer["changes"]) {
-        let entry = AuditEntry::deserialize(entry)?;
-        let change = entry.summary(Language::English);
+    for NodeAuditEntry { entry, .. } in &report.changes {
         let AuditEntry { at, user, from, operation, target, status, .. } = entry;
-        let cells = [
-            &moment(at),
-            &*user.unwrap_or_default(),
-            &from.to_string(),
-            &operation,
-            &target,
-            &status.to_string(),
-            &change,
-        ];
-        table.add_row(cells.map(printable));
+        let user = user.as_deref().unwrap_or_default();
+        table.add_row(row(&[&moment(*at), &user, from, operation, target, status, &entry.summary(Language::English)]));
     }
-    print(format_args!("{table}"))?;
-    say_missing(&answer);
-    Ok(ExitCode::SUCCESS)
+    say_missing(&report.silent_nodes, &report.down_nodes);
+    args.target.report(&report, &table.to_string())
 }

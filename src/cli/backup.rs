@@ -8,11 +8,11 @@ use std::{
 use anyhow::{Context, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use clap::Args;
-use reqwest::Method;
 use roster_cluster::raft::{BackupContents, store::read_snapshot};
 use roster_model::{CommittedValue, limits::BATCH_TIMEOUT};
-use roster_ops::restore::{RestoreAction, RestoredValue, restore_stage};
+use roster_ops::restore::restore_stage;
 use roster_process::terminal::print;
+use roster_schema::{RestoreAction, RestoreNamespaceRequest, RestoreNamespaceResponse, RestoredValue};
 use roster_wire::raft::encode;
 use serde_json::json;
 
@@ -68,14 +68,18 @@ pub(super) async fn restore_namespace(args: RestoreNamespaceArgs) -> anyhow::Res
             bytes += encode(&value).len();
             some.push(value);
         }
-        let body = json!({"namespace": namespace, "content": BASE64_STANDARD.encode(encode(&some)), "apply": apply});
-        let answer = target.call(BATCH_TIMEOUT, Method::POST, "/cluster/restore", &[], Some(&body)).await;
-        let mut answer = answer.context(if apply {
+        let request = RestoreNamespaceRequest {
+            namespace: namespace.clone(),
+            content: BASE64_STANDARD.encode(encode(&some)),
+            apply,
+        };
+        let answer = target.post_within(BATCH_TIMEOUT, "/cluster/restore", &request).await;
+        let answer: RestoreNamespaceResponse = answer.context(if apply {
             "the restore is not complete, and can be repeated"
         } else {
             "there is no preview"
         })?;
-        results.append(&mut serde_json::from_value(answer["values"].take())?);
+        results.extend(answer.values);
     }
     target.report(&json!({"applied": apply, "values": results}), &describe(&results, apply))?;
     Ok(if results.iter().any(|one| one.error.is_some()) { ExitCode::FAILURE } else { ExitCode::SUCCESS })

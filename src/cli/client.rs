@@ -4,15 +4,12 @@ use std::{error::Error, io, path::Path, time::Duration};
 
 use anyhow::{Context, anyhow};
 use bytes::Bytes;
-use reqwest::{
-    Method, RequestBuilder, StatusCode,
-    header::CONTENT_TYPE,
-    multipart::{Form, Part},
-};
+use reqwest::{Method, RequestBuilder, StatusCode, header::CONTENT_TYPE};
 use roster_cluster::raft::Backup;
-use roster_model::limits::{BATCH_TIMEOUT, OPERATION_REQUEST_TIMEOUT};
+use roster_model::limits::OPERATION_REQUEST_TIMEOUT;
 use roster_process::{login_of_commands, terminal::say};
-use serde_json::Value;
+use roster_schema::{ErrorCode, ErrorResponse};
+use serde::{Serialize, de::DeserializeOwned};
 use tokio_rustls::rustls::{self, CertificateError};
 
 use crate::{
@@ -31,116 +28,69 @@ pub(super) const OPERATION: Duration = OPERATION_REQUEST_TIMEOUT.saturating_add(
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl ApiArgs {
-    /// Sends a GET request to `path` of the native API, and returns the JSON of the response. An error status is an
-    /// error.
-    pub(super) async fn get(&self, path: &str, query: &[(&str, &str)]) -> anyhow::Result<Value> {
-        self.call(TIMEOUT, Method::GET, path, query, None).await
+    /// Sends a GET request to `path` of the native API, and returns the response. An error status is an error.
+    pub(super) async fn get<T: DeserializeOwned>(&self, path: &str, query: &[(&str, &str)]) -> anyhow::Result<T> {
+        self.call(TIMEOUT, Method::GET, path, query, Vec::new()).await
     }
 
-    /// Posts the JSON `body` to `path` of the native API, and returns the JSON of the response. An error status is an
-    /// error.
-    pub(super) async fn post(&self, path: &str, body: &Value) -> anyhow::Result<Value> {
-        self.call(CHANGE_TIMEOUT, Method::POST, path, &[], Some(body)).await
+    /// Posts `body` to `path` of the native API, and returns the response. An error status is an error.
+    pub(super) async fn post<T: DeserializeOwned>(&self, path: &str, body: &impl Serialize) -> anyhow::Result<T> {
+        self.post_within(CHANGE_TIMEOUT, path, body).await
     }
 
-    /// Sends a DELETE request to `path` of the native API, and returns the JSON of the response. An error status is an
-    /// error.
-    pub(super) async fn delete(&self, path: &str, query: &[(&str, &str)]) -> anyhow::Result<Value> {
-        self.call(CHANGE_TIMEOUT, Method::DELETE, path, query, None).await
+    /// Like [`ApiArgs::post`], for an operation that may take until `timeout`.
+    pub(super) async fn post_within<T: DeserializeOwned>(
+        &self,
+        timeout: Duration,
+        path: &str,
+        body: &impl Serialize,
+    ) -> anyhow::Result<T> {
+        self.call(timeout, Method::POST, path, &[], serde_json::to_vec(body)?).await
     }
 
-    /// Sends a request to `path` below `/roster/v1`, and returns the JSON of the response. Fails with a message for the
-    /// operator if the node is unreachable, refuses the request, or does not answer within `timeout`.
-    pub(super) async fn call(
+    /// Sends a DELETE request to `path` of the native API, and returns the response. An error status is an error.
+    pub(super) async fn delete<T: DeserializeOwned>(&self, path: &str, query: &[(&str, &str)]) -> anyhow::Result<T> {
+        self.call(CHANGE_TIMEOUT, Method::DELETE, path, query, Vec::new()).await
+    }
+
+    /// Sends a request to `path` below `/roster/v1`, and decodes the response. `body` is JSON, or empty. Fails with a
+    /// message for the operator if the node is unreachable, refuses the request, or does not answer within `timeout`.
+    pub(super) async fn call<T: DeserializeOwned>(
         &self,
         timeout: Duration,
         method: Method,
         path: &str,
         query: &[(&str, &str)],
-        body: Option<&Value>,
-    ) -> anyhow::Result<Value> {
+        body: Vec<u8>,
+    ) -> anyhow::Result<T> {
         let server = &self.server;
-        let request = server
-            .request(method, &format!("/roster/v1{path}"))?
-            .query(query)
-            .header(CONTENT_TYPE, "application/json")
-            .body(body.map(Value::to_string).unwrap_or_default());
+        let request = server.request(method, &format!("/roster/v1{path}"))?;
+        let request = request.query(query).header(CONTENT_TYPE, "application/json").body(body);
         let (status, body) = exchange(timeout, server, request).await?;
-        if status.is_success() {
-            return serde_json::from_slice(&body).with_context(|| format!("the answer of {server} is not JSON"));
+        if !status.is_success() {
+            return Err(refused(status, &body));
         }
-        Err(refused(status, &body))
+        serde_json::from_slice(&body).with_context(|| format!("cannot understand the answer of {server}"))
     }
 }
 
-/// Sends a request to `path` below `/v3/auth`, the part of the Nacos API that manages users, roles and permissions.
-/// Returns the field `data` of the response.
-pub(super) async fn call_account(
-    server: &NodeAddress,
-    method: Method,
-    path: &str,
-    params: &[(&str, &str)],
-) -> anyhow::Result<Value> {
-    call_nacos(server, method, &format!("/v3/auth{path}"), params).await
-}
-
-/// Sends `params` as a form to `path` of the Nacos API, and returns the field `data` of the response. `path` must be
-/// one that nodes also serve without a context path. Fails if the response reports an error.
-pub(super) async fn call_nacos(
-    server: &NodeAddress,
-    method: Method,
-    path: &str,
-    params: &[(&str, &str)],
-) -> anyhow::Result<Value> {
-    // The form and not the path, because paths are often logged.
-    nacos_data(exchange(CHANGE_TIMEOUT, server, server.request(method, path)?.form(params)).await?)
-}
-
-/// Posts the bytes of `file` as a multipart form to `path` of the v3 API of Nacos, and returns the field `data` of the
-/// response.
-pub(super) async fn upload(
-    server: &NodeAddress,
-    path: &str,
-    query: &[(&str, &str)],
-    file: &[u8],
-) -> anyhow::Result<Value> {
-    let form = Form::new().part("file", Part::bytes(file.to_vec()).file_name("file"));
-    nacos_data(exchange(BATCH_TIMEOUT, server, server.request(Method::POST, path)?.query(query).multipart(form)).await?)
-}
-
-/// Extracts `data` from a response of the v3 API of Nacos. Fails for an error status, and for a `code` other than 0,
-/// because some errors have status 200.
-fn nacos_data((status, body): (StatusCode, Bytes)) -> anyhow::Result<Value> {
-    let mut answer: Value = serde_json::from_slice(&body).unwrap_or_default();
-    let is_done = status.is_success() && answer["code"].as_u64().is_none_or(|code| code == 0);
-    if is_done { Ok(answer["data"].take()) } else { Err(refused(status, &body)) }
-}
-
-/// Builds the error for a failed response from the node's message, with advice if authentication is the cause.
+/// Builds the error for a failed response from the node's message. If authentication is the cause, it advises on
+/// `ROSTER_LOGIN`, because the node's own text is meant for applications.
 fn refused(status: StatusCode, body: &[u8]) -> anyhow::Error {
-    let answer: Value = serde_json::from_slice(body).unwrap_or_default();
-    match answer["data"].as_str().or(answer["message"].as_str()) {
-        Some(why)
-            if status == StatusCode::FORBIDDEN
-                && let Some(remedy) = login_remedy(why) =>
-        {
-            anyhow!("refused: {remedy}")
+    let Ok(ErrorResponse { reason, message, .. }) = serde_json::from_slice(body) else {
+        return anyhow!("the node answered {status}: {}", super::printable(String::from_utf8_lossy(body).trim()));
+    };
+    match reason {
+        ErrorCode::NotLoggedIn if login_of_commands().is_none() => {
+            anyhow!("refused: user not found! This node needs a login: set ROSTER_LOGIN to user:password")
         }
-        Some(why) => anyhow!("refused: {why}"),
-        None => anyhow!("the node answered {status}: {}", super::printable(String::from_utf8_lossy(body).trim())),
+        ErrorCode::NotLoggedIn => anyhow!(
+            "refused: user not found! The user or the password in ROSTER_LOGIN is wrong; `roster user reset-admin` \
+             replaces a lost one"
+        ),
+        ErrorCode::PermissionDenied => anyhow!("refused: {message} Set ROSTER_LOGIN to a user who has it"),
+        _ => anyhow!("refused: {message}"),
     }
-}
-
-/// Rewrites a node's authentication or authorization error with advice about `ROSTER_LOGIN`, because the node's own
-/// text is meant for applications. `None` for other errors.
-fn login_remedy(why: &str) -> Option<String> {
-    let (refusal, _) = why.split_once('!')?;
-    Some(match (refusal, login_of_commands()) {
-("user not found", None) => "user not found! This node needs a login: set ROSTER_LOGIN to user:password".into(),
-("user not found", Some(_)) => "user not found! The user or the password in ROSTER_LOGIN is wrong; `roster user reset-admin` replaces a lost one".into(),
-("authorization failed", _) => format!("{why} Set ROSTER_LOGIN to a user who has it"),
-_ => return None,
-})
 }
 
 /// The error for a request without a response. It names the flag that helps if TLS is the cause.

@@ -2,21 +2,22 @@
 
 use std::{path::PathBuf, process::ExitCode, time::Duration};
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{bail, ensure};
 use clap::{Args, Subcommand};
 use compact_str::ToCompactString;
 use reqwest::Method;
 use roster_cluster::raft;
-use roster_model::HostPort;
-use roster_ops::connections::RebalanceReport;
+use roster_model::{HostPort, Millis};
 use roster_process::terminal::print;
-use serde_json::{Value, json};
+use roster_schema::{
+    ClusterStatus, MemberRequest, MemberResponse, RaftGroupStatus, RebalanceReport, SnapshotResponse, TransferRequest,
+};
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::{
     ApiArgs, backup,
     client::{OPERATION, download},
-    items, table,
+    name_of, row, table,
 };
 
 #[derive(Subcommand)]
@@ -124,46 +125,40 @@ pub(super) struct StoppedNodeArgs {
 pub(super) async fn run(command: ClusterCommand) -> anyhow::Result<ExitCode> {
     match command {
         ClusterCommand::Status { target } => {
-            let cluster = target.get("/cluster", &[]).await?;
-            target.report(
-                &cluster,
-                &format!("{}\n\n{}", format_members(&cluster), format_raft_status(&cluster["raft"])),
-            )?;
+            let cluster: ClusterStatus = target.get("/cluster", &[]).await?;
+            target
+                .report(&cluster, &format!("{}\n\n{}", format_members(&cluster), format_raft_status(&cluster.raft)))?;
         }
         ClusterCommand::Join { address, target } => {
-            let body = json!({"address": address.to_string()});
-            let id = change(&target, Method::POST, "/cluster/members", &[], Some(&body)).await?;
+            let id = change(&target, "/cluster/members", &address).await?;
             print(format_args!("{address} has joined as member {id}"))?;
         }
         ClusterCommand::Leave { target } => {
-            let cluster = target.get("/cluster", &[]).await?;
-            let own = text(&cluster["node"], "address");
-            change(&target, Method::DELETE, "/cluster/members", &[("address", &own)], None).await?;
+            let own = target.get::<ClusterStatus>("/cluster", &[]).await?.node.address;
+            remove(&target, &own).await?;
             print(format_args!("{own} has left the cluster and stops; it needs a new data directory to join again"))?;
         }
         ClusterCommand::Remove { address, target } => {
-            let address = address.to_string();
-            change(&target, Method::DELETE, "/cluster/members", &[("address", &address)], None).await?;
+            remove(&target, &address.to_string()).await?;
             print(format_args!("{address} is not a member any more"))?;
         }
         ClusterCommand::Promote { address, target } => {
-            let body = json!({"address": address.to_string()});
-            change(&target, Method::POST, "/cluster/promote", &[], Some(&body)).await?;
+            change(&target, "/cluster/promote", &address).await?;
             print(format_args!("{address} is a voter"))?;
         }
         ClusterCommand::Demote { address, target } => {
-            let body = json!({"address": address.to_string()});
-            change(&target, Method::POST, "/cluster/demote", &[], Some(&body)).await?;
+            change(&target, "/cluster/demote", &address).await?;
             print(format_args!("{address} is a non-voter"))?;
         }
         ClusterCommand::TransferLeader { address, target } => {
-            let body = json!({"address": address.map(|address| address.to_string())});
-            let id = change(&target, Method::POST, "/cluster/leader", &[], Some(&body)).await?;
+            let request = TransferRequest { address: address.map(|address| address.to_compact_string()) };
+            let MemberResponse { id } = target.post_within(OPERATION, "/cluster/leader", &request).await?;
             print(format_args!("member {id} is the leader"))?;
         }
         ClusterCommand::Rebalance { target } => rebalance(&target).await?,
         ClusterCommand::Snapshot { target } => {
-            target.post("/cluster/snapshot", &json!({})).await?;
+            let _: SnapshotResponse =
+                target.call(OPERATION, Method::POST, "/cluster/snapshot", &[], Vec::new()).await?;
             print(format_args!("the node writes a snapshot"))?;
         }
         ClusterCommand::Backup { file, target } => {
@@ -197,113 +192,100 @@ pub(super) async fn run(command: ClusterCommand) -> anyhow::Result<ExitCode> {
 /// Asks the cluster to even out its client connections, and prints the counts before and after. Fails if they are still
 /// uneven.
 async fn rebalance(target: &ApiArgs) -> anyhow::Result<()> {
-    let answer = target.call(OPERATION, Method::POST, "/cluster/rebalance", &[], Some(&json!({}))).await?;
-    let RebalanceReport { balanced, before, after } = serde_json::from_value(answer.clone())?;
+    let report: RebalanceReport = target.call(OPERATION, Method::POST, "/cluster/rebalance", &[], Vec::new()).await?;
     let mut nodes = table(&["NODE", "CONNECTIONS BEFORE", "NOW"]);
-    for (node, now) in after {
-        nodes.add_row([node.to_string(), before.get(&node).unwrap_or(&0).to_string(), now.to_string()]);
+    for (node, now) in &report.after {
+        nodes.add_row(row(&[node, report.before.get(node).unwrap_or(&0), now]));
     }
-    target.report(&answer, &nodes.to_string())?;
+    target.report(&report, &nodes.to_string())?;
     ensure!(
-        balanced,
+        report.balanced,
         "the nodes are not balanced yet. If the numbers have improved, run this again. Clients do not move if they know only one \
          node, or use the SDK for Python or Rust"
     );
     Ok(())
 }
 
-/// Sends a request that changes the members or the leader of the cluster, with the long timeout for such operations.
-/// Returns the Raft id of the member that the node names in its response.
-async fn change(
-    target: &ApiArgs,
-    method: Method,
-    path: &str,
-    query: &[(&str, &str)],
-    body: Option<&Value>,
-) -> anyhow::Result<u64> {
-    let answer = target.call(OPERATION, method, path, query, body).await?;
-    answer["id"].as_u64().context("the node did not say which member")
+/// Posts a change of the member at `address` to `path`, with the long timeout for such operations. Returns the Raft id
+/// of the member.
+async fn change(target: &ApiArgs, path: &str, address: &HostPort) -> anyhow::Result<u64> {
+    let request = MemberRequest { address: address.to_compact_string() };
+    let MemberResponse { id } = target.post_within(OPERATION, path, &request).await?;
+    Ok(id)
+}
+
+/// Removes the member at `address` from the cluster.
+async fn remove(target: &ApiArgs, address: &str) -> anyhow::Result<MemberResponse> {
+    target.call(OPERATION, Method::DELETE, "/cluster/members", &[("address", address)], Vec::new()).await
 }
 
 /// Formats the Raft part of `roster cluster status`: the role and the log of the node that was asked, a table of the
 /// members, and any problems. If that node is no member, it gives only the reason.
-fn format_raft_status(raft: &Value) -> String {
-    if raft["part"] != "member" {
-        return format!("persistent instances: {} ({})", text(raft, "part"), text(raft, "why"));
-    }
-    let index = |key: &str| raft[key].as_u64().map_or("none".to_owned(), |index| index.to_string());
+fn format_raft_status(RaftGroupStatus { part, why, problems, member }: &RaftGroupStatus) -> String {
+    let Some(raft) = member.as_ref().filter(|_| part == "member") else {
+        return format!("persistent instances: {part} ({})", why.as_deref().unwrap_or(UNKNOWN));
+    };
+    let number = |index: Option<u64>| index.map_or("none".to_owned(), |index| index.to_string());
     let out = format!(
         "persistent instances: {} {} in term {}, leader {}; applied {} of {} (snapshot {}), state {}, cluster version {}",
-        text(raft, "role"),
-        raft["id"],
-        raft["term"],
-        raft["leader"].as_str().unwrap_or("unknown"),
-        index("applied"),
-        index("last"),
-        index("snapshot"),
-        text(raft, "hash"),
-        index("version"),
+        raft.role,
+        raft.id,
+        raft.term,
+        raft.leader.as_deref().unwrap_or(UNKNOWN),
+        number(raft.applied),
+        number(raft.last),
+        number(raft.snapshot),
+        raft.hash,
+        number(raft.version.map(u64::from)),
     );
     let mut voters = table(&["MEMBER", "ADDRESS", "ID", "VOTES", "HAS"]);
-    for voter in items(&raft["voters"]) {
-        let votes = if voter["nonVoter"] == true {
-            "non-voter"
-        } else if voter["votes"] == true {
-            "yes"
-        } else {
-            "no"
-        };
-        voters.add_row([
-            voter["id"].to_string(),
-            text(voter, "address"),
-            text(voter, "node").chars().take(8).collect(),
-            votes.to_owned(),
-            voter["matched"].as_u64().map_or("unknown".to_owned(), |index| index.to_string()),
-        ]);
+    for voter in &raft.voters {
+        let votes = if voter.non_voter { "non-voter" } else { yes_or_no(voter.votes) };
+        let matched = voter.matched.map_or(UNKNOWN.to_owned(), |index| index.to_string());
+        voters.add_row(row(&[&voter.id, &voter.address, &short_id(&voter.node), &votes, &matched]));
     }
-    let problems: String =
-        items(&raft["problems"]).iter().map(|problem| format!("\nproblem: {}", text(problem, "text"))).collect();
+    let problems: String = problems.iter().map(|problem| format!("\nproblem: {}", problem.text)).collect();
     format!("{out}\n{voters}{problems}")
 }
 
 /// The table of `roster cluster status`: the node that was asked, and the other members as it sees them.
-fn format_members(cluster: &Value) -> String {
-    let node = &cluster["node"];
+fn format_members(ClusterStatus { node, members, .. }: &ClusterStatus) -> String {
     let mut table =
         table(&["ADDRESS", "STATE", "PHASE", "ID", "LINK", "HEARD", "OWNS", "BEHIND", "HAS OURS", "WE HAVE", "CLOCK"]);
-    table.add_row([text(node, "address"), "this node".to_owned(), text(node, "phase"), short_id(node)]);
-    for member in items(&cluster["members"]) {
-        let flag = |key: &str, yes: &str, no: &str| if member[key] == true { yes } else { no }.to_owned();
-        table.add_row([
-            text(member, "address"),
-            text(member, "state"),
-            text(member, "phase"),
-            short_id(member),
-            flag("linked", "yes", "no"),
-            ago(&member["heard"]),
-            member["owns"].to_string(),
-            member["behind"].to_string(),
-            ago(&member["verified"]),
-            ago(&member["hasAll"]),
-            flag("skewed", "differs", "ok"),
-        ]);
+    table.add_row(row(&[&node.address, &"this node", &name_of(&node.phase), &short_id(&node.id)]));
+    for member in members {
+        table.add_row(row(&[
+            &member.address,
+            &name_of(&member.state),
+            &name_of(&member.phase),
+            &short_id(member.id.as_deref().unwrap_or(UNKNOWN)),
+            &yes_or_no(member.linked),
+            &ago(member.heard),
+            &member.owns,
+            &member.behind,
+            &ago(member.verified),
+            &ago(member.has_all),
+            &if member.skewed { "differs" } else { "ok" },
+        ]));
     }
     table.to_string()
 }
 
-/// A string in a JSON object, or `unknown` if it is missing.
-fn text(of: &Value, key: &str) -> String {
-    of[key].as_str().unwrap_or("unknown").to_owned()
+/// Stands for a value that the node does not know.
+const UNKNOWN: &str = "unknown";
+
+fn yes_or_no(flag: bool) -> &'static str {
+    if flag { "yes" } else { "no" }
 }
 
-/// The first 8 characters of the field `id` in the JSON object of a node. They are enough to tell nodes apart.
-fn short_id(of: &Value) -> String {
-    text(of, "id").chars().take(8).collect()
+/// The first 8 characters of the id of a node. They are enough to tell nodes apart.
+fn short_id(id: &str) -> String {
+    id.chars().take(8).collect()
 }
 
-/// Formats a JSON number of milliseconds as in `1.5 s ago`, and null as `never`.
-fn ago(millis: &Value) -> String {
-    match millis.as_u64() {
+/// Formats milliseconds as in `1.5 s ago`, and `None` as `never`.
+fn ago(millis: Option<Millis>) -> String {
+    match millis {
         None => "never".to_owned(),
         Some(millis @ ..60_000) => format!("{:.1} s ago", millis as f64 / 1_000.0),
         Some(millis) => format!("{} ago", humantime::format_duration(Duration::from_secs(millis / 1_000))),
@@ -317,12 +299,13 @@ mod tests {
 
     #[test]
     fn a_table_names_each_member_and_what_it_lacks() {
-        let cluster = json!({
+        let cluster = serde_json::json!({
             "node": {"id": "a", "since": 7, "address": "n1:1", "phase": "serving"},
             "members": [{"address": "n2:1", "id": null, "state": "down", "phase": "loading", "skewed": true, "linked": false,
                 "heard": 2_140, "owns": 3, "behind": 2, "verified": 120_500, "hasAll": null}],
+            "raft": {"part": "waiting"},
         });
-        let shown = format_members(&cluster);
+        let shown = format_members(&serde_json::from_value(cluster).expect("a status of 0.1.0"));
         let rows: Vec<String> =
             shown.lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ")).collect();
         assert_eq!(rows[1], "n1:1 this node serving a");

@@ -4,9 +4,9 @@ use std::{process::ExitCode, time::Duration};
 
 use clap::Args;
 use reqwest::Method;
-use roster_process::terminal::print;
+use roster_schema::{DoctorFinding, DoctorReport};
 
-use crate::{ApiArgs, items, text, texts};
+use crate::{ApiArgs, joined, printable};
 
 /// Timeout. It is longer than nodes with different lists get to agree.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -21,23 +21,19 @@ pub(super) struct DoctorArgs {
 
 /// Runs `roster doctor`: prints the findings of all nodes with advice. The exit code is 1 if a finding is serious.
 pub(super) async fn run(args: DoctorArgs) -> anyhow::Result<ExitCode> {
-    let answer = args.target.call(TIMEOUT, Method::GET, "/doctor", &[], None).await?;
-    let findings = items(&answer["findings"]);
-    if args.target.json {
-        print(format_args!("{answer}"))?;
-    } else {
-        for finding in findings {
-            let kind = if finding["serious"] == true { "PROBLEM" } else { "WARNING" };
-            print(format_args!("{kind}  {}\n         {}", text(finding, "problem"), text(finding, "advice")))?;
-            let nodes = texts(&finding["nodes"]);
-            if !nodes.is_empty() {
-                print(format_args!("         Found by {nodes}."))?;
-            }
-        }
-        if findings.is_empty() {
-            print(format_args!("no problem found (nodes asked: {})", items(&answer["nodes"]).len()))?;
+    let report: DoctorReport = args.target.call(TIMEOUT, Method::GET, "/doctor", &[], Vec::new()).await?;
+    let mut lines = Vec::new();
+    for DoctorFinding { serious, problem, advice, nodes, .. } in &report.findings {
+        let kind = if *serious { "PROBLEM" } else { "WARNING" };
+        lines.push(format!("{kind}  {}\n         {}", printable(problem), printable(advice)));
+        if !nodes.is_empty() {
+            lines.push(format!("         Found by {}.", joined(nodes)));
         }
     }
-    let is_serious = findings.iter().any(|finding| finding["serious"] == true);
+    if lines.is_empty() {
+        lines.push(format!("no problem found (nodes asked: {})", report.nodes.len()));
+    }
+    args.target.report(&report, &lines.join("\n"))?;
+    let is_serious = report.findings.iter().any(|finding| finding.serious);
     Ok(if is_serious { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }

@@ -3,12 +3,10 @@
 use std::{process::ExitCode, time::Duration};
 
 use clap::Args;
-use reqwest::Method;
 use roster_model::HostPort;
-use roster_process::terminal::print;
-use serde_json::{Value, json};
+use roster_schema::{DrainProgress, DrainRequest, DrainResponse};
 
-use crate::{ApiArgs, ServiceGroup, items, table, text, texts};
+use crate::{ApiArgs, ServiceGroup, joined, row, table};
 
 /// How much longer than its timeout and its grace period a drain may take: the change itself needs a majority of the
 /// nodes.
@@ -38,82 +36,74 @@ pub(super) struct DrainArgs {
 /// Runs `roster instance drain`. The node does the waiting. The exit code is 1 if clients may still use the instance.
 pub(super) async fn run(args: DrainArgs) -> anyhow::Result<ExitCode> {
     let DrainArgs { service, address, timeout, grace, undo, place, target } = args;
-    let body = json!({
-        "namespace": place.namespace,
-        "group": place.group,
-        "service": service,
-        "ip": address.host,
-        "port": address.port,
-        "timeout": timeout.as_secs_f64().ceil() as u64,
-        "graceMillis": grace.as_millis() as u64,
-        "undo": undo,
-    });
-    let path = "/instances/drain";
+    let request = DrainRequest {
+        service: place.reference(&service),
+        ip: address.host.clone(),
+        port: address.port,
+        timeout: Some(timeout.as_secs_f64().ceil() as u64),
+        grace_millis: Some(grace.as_millis() as u64),
+        undo,
+    };
     let longest = timeout.saturating_add(grace).saturating_add(TIMEOUT_MARGIN);
-    let result = target.call(longest, Method::POST, path, &[], Some(&body)).await?;
-    let is_drained = result["drained"] == true;
-    if target.json {
-        print(format_args!("{result}"))?;
-    } else if result["instances"] == 0 {
-        print(format_args!("nothing to do: {service} has no instance {address}"))?;
-    } else if undo {
-        print(format_args!("{address} of {service} is in lists again"))?;
-    } else {
-        report(&service, &address, &result, is_drained)?;
-    }
-    Ok(if is_drained || undo { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    let result: DrainResponse = target.post_within(longest, "/instances/drain", &request).await?;
+    let text = match &result.progress {
+        _ if result.instances == 0 => format!("nothing to do: {service} has no instance {address}"),
+        Some(progress) => describe(&format!("{address} of {service}"), progress, result.drained).join("\n"),
+        None => format!("{address} of {service} is in lists again"),
+    };
+    target.report(&result, &text)?;
+    Ok(if result.drained || undo { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// Prints the outcome of a drain. If it is incomplete, names the clients and nodes that have not confirmed it.
-fn report(service: &str, address: &HostPort, result: &Value, is_drained: bool) -> anyhow::Result<()> {
-    let silent = texts(&result["silentNodes"]);
-    let down = texts(&result["downNodes"]);
-    if !down.is_empty() {
-        print(format_args!("these nodes are down, and their clients get new lists from other nodes: {down}"))?;
+/// The outcome of the drain of `instance`, as lines. If it is incomplete, they name the clients and nodes that have not
+/// confirmed it.
+fn describe(instance: &str, progress: &DrainProgress, is_drained: bool) -> Vec<String> {
+    let DrainProgress {
+        millis,
+        waiting,
+        waiting_count,
+        readers_millis,
+        silent_nodes,
+        down_nodes,
+        unseen_origins,
+        warning,
+    } = progress;
+    let mut lines = Vec::new();
+    if !down_nodes.is_empty() {
+        lines.push(format!(
+            "these nodes are down, and their clients get new lists from other nodes: {}",
+            joined(down_nodes)
+        ));
     }
-    let unseen = texts(&result["unseenOrigins"]);
     let mut here = "";
-    if !unseen.is_empty() {
-        print(format_args!(
-            "this cluster cannot see the subscribers of {unseen}; they may use the instance for longer"
-        ))?;
+    if !unseen_origins.is_empty() {
+        let unseen = joined(unseen_origins);
+        lines
+            .push(format!("this cluster cannot see the subscribers of {unseen}; they may use the instance for longer"));
         here = " of this cluster";
     }
-    if let Some(warning) = result["warning"].as_str() {
-        print(format_args!("{warning}"))?;
-    }
-    let seconds = result["millis"].as_u64().unwrap_or_default() as f64 / 1_000.0;
+    lines.extend(warning.clone());
     if is_drained {
-        print(format_args!("drained {address} of {service} in {seconds:.1} s: no client{here} uses it any more"))?;
-        return Ok(());
+        let seconds = *millis as f64 / 1_000.0;
+        lines.push(format!("drained {instance} in {seconds:.1} s: no client{here} uses it any more"));
+        return lines;
     }
-    print(format_args!("{address} of {service} is in no list any more, but some clients may still use it"))?;
-    if !silent.is_empty() {
-        print(format_args!("these nodes do not say which lists their clients have: {silent}"))?;
+    lines.push(format!("{instance} is in no list any more, but some clients may still use it"));
+    if !silent_nodes.is_empty() {
+        lines.push(format!("these nodes do not say which lists their clients have: {}", joined(silent_nodes)));
     }
-    let readers = result["readersMillis"].as_u64().unwrap_or_default().div_ceil(1_000);
-    if readers > 0 {
-        print(format_args!("programs that read lists over HTTP or DNS may use it for {readers} s"))?;
+    if let seconds @ 1.. = readers_millis.div_ceil(1_000) {
+        lines.push(format!("programs that read lists over HTTP or DNS may use it for {seconds} s"));
     }
-    let waiting = items(&result["waiting"]);
-    if waiting.is_empty() {
-        return Ok(());
+    if !waiting.is_empty() {
+        let mut table = table(&["CLIENT", "SDK", "APPLICATION", "NODE", "NO ACK FOR"]);
+        for one in waiting {
+            table.add_row(row(&[&one.client, &one.agent, &one.app, &one.node, &format!("{} s", one.millis / 1_000)]));
+        }
+        lines.push(table.to_string());
+        if let more @ 1.. = waiting_count.saturating_sub(waiting.len() as u64) {
+            lines.push(format!("and {more} more clients"));
+        }
     }
-    let mut table = table(&["CLIENT", "SDK", "APPLICATION", "NODE", "NO ACK FOR"]);
-    for one in waiting {
-        let late = one["millis"].as_u64().unwrap_or_default() / 1_000;
-        table.add_row([
-            text(one, "client"),
-            text(one, "agent"),
-            text(one, "app"),
-            text(one, "node"),
-            format!("{late} s"),
-        ]);
-    }
-    print(format_args!("{table}"))?;
-    let more = result["waitingCount"].as_u64().unwrap_or_default().saturating_sub(waiting.len() as u64);
-    if more > 0 {
-        print(format_args!("and {more} more clients"))?;
-    }
-    Ok(())
+    lines
 }

@@ -5,10 +5,9 @@ use std::{net::IpAddr, process::ExitCode, time::Duration};
 use anyhow::bail;
 use clap::Args;
 use roster_model::HostPort;
-use roster_process::terminal::print;
-use serde_json::Value;
+use roster_schema::{ExplainResponse, RecordedEvent};
 
-use crate::{ApiArgs, ServiceGroup, address, items, printable, say_missing, text};
+use crate::{ApiArgs, ServiceGroup, address, printable, say_missing};
 
 /// Tell why an instance is missing or unhealthy, since when, and what happened to it before. Asks all nodes.
 #[derive(Args)]
@@ -67,48 +66,33 @@ pub(super) async fn run(args: ExplainArgs) -> anyhow::Result<ExitCode> {
     let ExplainSubject { service, host, port } = ExplainSubject::parse(&args.what)?;
     let port = port.map(|port| port.to_string());
     let within = args.since.as_millis().to_string();
-    let query = [
-        ("namespace", args.place.namespace.as_str()),
-        ("group", &args.place.group),
-        ("service", service.unwrap_or_default()),
-        ("ip", &host),
-        ("port", port.as_deref().unwrap_or_default()),
-        ("within", &within),
-    ];
-    let story = args.target.get("/explain", &query).await?;
-    if args.target.json {
-        print(format_args!("{story}"))?;
-        return Ok(ExitCode::SUCCESS);
-    }
+    let filters = [("ip", &*host), ("port", port.as_deref().unwrap_or_default()), ("within", &within)];
+    let story: ExplainResponse =
+        args.target.get("/explain", &args.place.query(service.unwrap_or_default(), &filters)).await?;
 
-    for sentence in items(&story["answer"]).iter().filter_map(Value::as_str) {
-        print(format_args!("{}", printable(sentence)))?;
+    let mut lines: Vec<String> = story.answer.iter().map(|sentence| printable(sentence)).collect();
+    if !story.events.is_empty() {
+        lines.push("\nWhat happened (times are UTC):".into());
+    } else if service.is_none() && host.is_empty() {
+        lines.push("Nothing happened.".into());
     }
-    let events = items(&story["events"]);
-    match (events.is_empty(), service.is_none() && host.is_empty()) {
-        (true, true) => print(format_args!("Nothing happened."))?,
-        (true, false) => {}
-        (false, _) => print(format_args!("\nWhat happened (times are UTC):"))?,
+    if story.cut {
+        lines.push("  There are older events. Ask for a single instance to see them.".into());
     }
-    if story["cut"] == true {
-        print(format_args!("  There are older events. Ask for a single instance to see them."))?;
-    }
-    for event in events {
-        print(format_args!("  {}", line(event, service.is_none() || port.is_none())))?;
-    }
-    say_missing(&story);
-    Ok(ExitCode::SUCCESS)
+    lines.extend(story.events.iter().map(|event| format!("  {}", line(event, service.is_none() || port.is_none()))));
+    say_missing(&story.silent_nodes, &story.down_nodes);
+    args.target.report(&story, &lines.join("\n"))
 }
 
 /// Formats an event with its time in UTC, and with its service and address if `is_named`.
-fn line(event: &Value, is_named: bool) -> String {
-    let at = std::time::UNIX_EPOCH + Duration::from_millis(event["at"].as_u64().unwrap_or_default());
+fn line(event: &RecordedEvent, is_named: bool) -> String {
+    let at = std::time::UNIX_EPOCH + Duration::from_millis(event.at);
     let at = humantime::format_rfc3339_millis(at).to_string().replace('T', " ").replace('Z', "");
-    let of = match event["ip"].as_str() {
-        Some(ip) if is_named => format!("{} {}  ", text(event, "service"), address(ip, &event["port"])),
+    let of = match (&event.service, &event.ip, event.port) {
+        (Some(service), Some(ip), Some(port)) if is_named => format!("{service} {}  ", address(ip, port)),
         _ => String::new(),
     };
-    format!("{at}  {of}{}", text(event, "text"))
+    printable(&format!("{at}  {of}{}", event.text))
 }
 
 #[cfg(test)]

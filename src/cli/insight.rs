@@ -3,60 +3,52 @@
 use std::process::ExitCode;
 
 use roster_model::{DEFAULT_GROUP, DEFAULT_NAMESPACE};
-use serde_json::Value;
+use roster_schema::{AffectedService, DependencyEntry, DependencyList, IncidentList, ServiceName};
 
-use crate::{ApiArgs, ServiceGroup, items, say_missing, table, text};
+use crate::{ApiArgs, ServiceGroup, printable, row, say_missing, table};
 
-/// Formats the name of a service in a JSON response for printing. Adds its group and its namespace if they are not the
-/// defaults.
-fn service_name(service: &Value) -> String {
-    let parts = [("group", DEFAULT_GROUP), ("namespace", DEFAULT_NAMESPACE)];
-    let parts = parts.into_iter().filter(|(part, default)| service[part] != *default);
-    parts.fold(text(service, "name"), |name, (part, _)| format!("{name} ({part} {})", text(service, part)))
+/// The name of a service, with its group and its namespace if they are not the defaults.
+fn service_name(ServiceName { namespace, group, name }: &ServiceName) -> String {
+    let parts = [("group", group, DEFAULT_GROUP), ("namespace", namespace, DEFAULT_NAMESPACE)];
+    let parts = parts.into_iter().filter(|(_, value, default)| value != default);
+    parts.fold(name.to_string(), |name, (part, value, _)| format!("{name} ({part} {value})"))
 }
 
-/// The name to print for a caller or a callee in a JSON response: that of its service, or that of its application if it
-/// has no service.
-fn dependency_name(one: &Value) -> String {
-    if one["service"].is_null() { text(one, "app") } else { service_name(&one["service"]) }
+/// The name of a caller or a callee: that of its service, or that of its application if it has no service.
+fn dependency_name(one: &DependencyEntry) -> String {
+    one.service.as_ref().map_or_else(|| one.app.to_string(), service_name)
 }
 
 /// Runs `roster service losses`: prints each incident, with the services that lost instances and their callers.
 pub(super) async fn losses(target: &ApiArgs) -> anyhow::Result<ExitCode> {
-    let answer = target.get("/losses", &[]).await?;
+    let answer: IncidentList = target.get("/losses", &[]).await?;
     let mut lines = Vec::new();
-    for incident in items(&answer["incidents"]) {
-        lines.push(text(incident, "text"));
-        for one in items(&incident["services"]) {
-            let callers: Vec<String> = items(&one["callers"]).iter().map(dependency_name).collect();
+    for incident in &answer.incidents {
+        lines.push(printable(&incident.text));
+        for AffectedService { service, lost, left, callers, .. } in &incident.services {
+            let callers: Vec<String> = callers.iter().map(dependency_name).collect();
             let callers =
                 if callers.is_empty() { String::new() } else { format!(", called by {}", callers.join(", ")) };
-            lines.push(format!(
-                "  {}: {} lost, {} left{callers}",
-                service_name(&one["service"]),
-                one["lost"],
-                one["left"]
-            ));
+            lines.push(printable(&format!("  {}: {lost} lost, {left} left{callers}", service_name(service))));
         }
     }
     if lines.is_empty() {
         lines.push("No service has lost instances.".into());
     }
-    say_missing(&answer);
+    say_missing(&answer.silent_nodes, &[]);
     target.report(&answer, &lines.join("\n"))
 }
 
 /// Runs `roster service dependencies`: prints the callers and callees of a service, as its subscriptions show them.
 pub(super) async fn dependencies(service: &str, place: &ServiceGroup, target: &ApiArgs) -> anyhow::Result<ExitCode> {
-    let query = [("service", service), ("group", &place.group), ("namespace", &place.namespace)];
-    let answer = target.get("/services/dependencies", &query).await?;
+    let answer: DependencyList = target.get("/services/dependencies", &place.query(service, &[])).await?;
     let mut table = table(&["CALLER", "", "CALLEE", "CONNECTIONS"]);
-    for one in items(&answer["callers"]) {
-        table.add_row([&dependency_name(one), "->", service, &one["clients"].to_string()]);
+    for one in &answer.callers {
+        table.add_row(row(&[&dependency_name(one), &"->", &service, &one.clients]));
     }
-    for one in items(&answer["callees"]) {
-        table.add_row([service, "->", &dependency_name(one), &one["clients"].to_string()]);
+    for one in &answer.callees {
+        table.add_row(row(&[&service, &"->", &dependency_name(one), &one.clients]));
     }
-    say_missing(&answer);
+    say_missing(&answer.silent_nodes, &[]);
     target.report(&answer, &format!("{table}\nThese are subscriptions, not measured calls."))
 }

@@ -4,9 +4,12 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use roster_model::{HostPort, numeric_order};
-use serde_json::{Map, Value, json};
+use roster_schema::{
+    DeregistrationResponse, InstanceList, ListedHost, OverridableValues, OverrideRequest, OverrideResponse,
+    RegistrationRequest, RegistrationResponse,
+};
 
-use crate::{ApiArgs, ServiceGroup, address, drain, items, moment, printable, service, table, text};
+use crate::{ApiArgs, ServiceGroup, address, drain, moment, row, service, table};
 
 #[derive(Subcommand)]
 pub(super) enum InstanceCommand {
@@ -137,11 +140,17 @@ pub(super) async fn run(command: InstanceCommand) -> anyhow::Result<ExitCode> {
         InstanceCommand::Unhealthy { namespace, target } => unhealthy(&namespace, &target).await,
         InstanceCommand::Weight { instance, weight } => {
             anyhow::ensure!(weight.is_finite(), "the weight must be a number");
-            change(instance, "weight", weight.into()).await
+            change(instance, OverrideRequest { weight: Some(weight), ..Default::default() }).await
         }
-        InstanceCommand::Enable(instance) => change(instance, "enabled", true.into()).await,
-        InstanceCommand::Disable(instance) => change(instance, "enabled", false.into()).await,
-        InstanceCommand::Reset(instance) => change(instance, "undo", true.into()).await,
+        InstanceCommand::Enable(instance) => {
+            change(instance, OverrideRequest { enabled: Some(true), ..Default::default() }).await
+        }
+        InstanceCommand::Disable(instance) => {
+            change(instance, OverrideRequest { enabled: Some(false), ..Default::default() }).await
+        }
+        InstanceCommand::Reset(instance) => {
+            change(instance, OverrideRequest { undo: true, ..Default::default() }).await
+        }
         InstanceCommand::Register(args) => register(*args).await,
         InstanceCommand::Drain(args) => drain::run(args).await,
         InstanceCommand::Deregister(args) => deregister(args).await,
@@ -150,91 +159,101 @@ pub(super) async fn run(command: InstanceCommand) -> anyhow::Result<ExitCode> {
 
 /// Prints the instances of a service: unhealthy instances first, and then by address.
 async fn list(ListArgs { service, clusters, healthy, place, target }: ListArgs) -> anyhow::Result<ExitCode> {
-    let query = [
-        ("service", service.as_str()),
-        ("group", &place.group),
-        ("namespace", &place.namespace),
-        ("clusters", &clusters),
-        ("healthyOnly", if healthy { "true" } else { "false" }),
-    ];
-    let info = target.get("/instances", &query).await?;
-    let mut hosts = items(&info["hosts"]).to_vec();
-    let port = |host: &Value| host["port"].as_u64().unwrap_or_default() as u16;
-    hosts.sort_by_cached_key(|host| (host["healthy"] == true, numeric_order(&text(host, "ip"), port(host))));
+    let query =
+        place.query(&service, &[("clusters", &clusters), ("healthyOnly", if healthy { "true" } else { "false" })]);
+    let list: InstanceList = target.get("/instances", &query).await?;
+    let mut hosts: Vec<&ListedHost> = list.hosts.iter().collect();
+    hosts.sort_by_cached_key(|ListedHost { host, .. }| (host.healthy, numeric_order(&host.ip, host.port)));
     let mut heads = vec!["IP", "PORT", "CLUSTER", "WEIGHT", "HEALTHY", "METADATA"];
-    let explains = hosts.iter().any(|host| host["healthReason"].is_string());
+    let explains = hosts.iter().any(|listed| listed.health_reason.is_some());
     if explains {
         heads.extend(["SINCE", "REASON"]);
     }
     let mut table = table(&heads);
-    for host in &hosts {
-        let labels = host["metadata"].as_object().into_iter().flatten();
-        let labels: Vec<String> =
-            labels.map(|(key, value)| format!("{key}={}", value.as_str().unwrap_or_default())).collect();
-        let mut row = vec![
-            text(host, "ip"),
-            host["port"].to_string(),
-            text(host, "clusterName"),
-            host["weight"].to_string(),
-            host["healthy"].to_string(),
-            printable(&labels.join(" ")),
-        ];
+    for ListedHost { host, health_reason, health_since } in hosts {
+        let labels: Vec<String> = host.metadata.iter().map(|(key, value)| format!("{key}={value}")).collect();
+        let weight = format!("{:?}", host.weight);
+        let mut cells = row(&[&host.ip, &host.port, &host.cluster_name, &weight, &host.healthy, &labels.join(" ")]);
         if explains {
-            row.extend([host["healthSince"].as_u64().map(moment).unwrap_or_default(), text(host, "healthReason")]);
+            cells.extend(row(&[
+                &health_since.map(moment).unwrap_or_default(),
+                &health_reason.as_deref().unwrap_or_default(),
+            ]));
         }
-        table.add_row(row);
+        table.add_row(cells);
     }
-    target.report(&info, &table.to_string())
+    target.report(&list, &table.to_string())
 }
 
 /// Prints the unhealthy instances of all services in a namespace, or in all namespaces for `*`.
 async fn unhealthy(namespace: &str, target: &ApiArgs) -> anyhow::Result<ExitCode> {
     let (found, _) = service::find(&[("namespace", namespace), ("unhealthy", "true")], usize::MAX, target).await?;
     let mut table = table(&["NAMESPACE", "GROUP", "SERVICE", "ADDRESS", "CLUSTER"]);
-    for service in &found {
-        let names = ["namespace", "group", "name"].map(|name| text(service, name));
-        let named = items(&service["unhealthy"]);
-        for one in named {
-            table.add_row([&names[..], &[address(&text(one, "ip"), &one["port"]), text(one, "cluster")]].concat());
+    for hit in &found {
+        let names = row(&[&hit.service.namespace, &hit.service.group, &hit.service.name]);
+        for one in &hit.unhealthy {
+            table.add_row([names.clone(), row(&[&address(&one.ip, one.port), &one.cluster])].concat());
         }
-        let [all, healthy] = ["instances", "healthy"].map(|name| service[name].as_u64().unwrap_or_default());
-        if let more @ 1.. = all.saturating_sub(healthy + named.len() as u64) {
-            table.add_row([&names[..], &[format!("and {more} more")]].concat());
+        if let more @ 1.. = hit.instances.saturating_sub(hit.healthy + hit.unhealthy.len()) {
+            table.add_row([names, vec![format!("and {more} more")]].concat());
         }
     }
-    target.report(&found.into(), &table.to_string())
+    target.report(&found, &table.to_string())
 }
 
-/// Sends an operator's override for an instance, and prints the values before and after. `name` is the field of the
-/// request: `weight`, `enabled`, or `undo` to remove both overrides.
-async fn change(args: OverrideArgs, name: &str, value: Value) -> anyhow::Result<ExitCode> {
+/// Sends an operator's override for an instance, and prints the affected values before and after. `values` has what
+/// to set, and `args` names the instance.
+async fn change(args: OverrideArgs, values: OverrideRequest) -> anyhow::Result<ExitCode> {
     let OverrideArgs { service, address, cluster, place, target } = args;
-    let body = json!({
-        "namespace": place.namespace, "group": place.group, "service": service,
-        "ip": address.host, "port": address.port, "cluster": cluster, name: value,
-    });
-    let answer = target.post("/instances/override", &body).await?;
-    let shown = ["weight", "enabled"].into_iter().filter(|one| [*one, "undo"].contains(&name));
-    let shown = shown.map(|name| format!("{name} was {}, and is {}", answer["before"][name], answer["after"][name]));
-    target.report(&answer, &format!("{address} of {service}: {}", shown.collect::<Vec<_>>().join("; ")))
+    let ip = address.host.clone();
+    let request = OverrideRequest {
+        service: place.reference(&service),
+        ip,
+        port: address.port,
+        cluster: cluster.into(),
+        ..values
+    };
+    let answer: OverrideResponse = target.post("/instances/override", &request).await?;
+    let describe = |name: &str, value: fn(&OverridableValues) -> String| {
+        let after = answer.after.as_ref().map_or_else(|| "gone with the instance".to_owned(), value);
+        format!("{name} was {}, and is {after}", value(&answer.before))
+    };
+    let mut changes = Vec::new();
+    if request.weight.is_some() || request.undo {
+        changes.push(describe("weight", |values| format!("{:?}", values.weight)));
+    }
+    if request.enabled.is_some() || request.undo {
+        changes.push(describe("enabled", |values| values.enabled.to_string()));
+    }
+    target.report(&answer, &format!("{address} of {service}: {}", changes.join("; ")))
 }
 
 /// Registers an instance that needs no heartbeats, through the native API.
 async fn register(args: RegisterArgs) -> anyhow::Result<ExitCode> {
-    let metadata: Map<String, Value> = args.metadata.into_iter().map(|(key, value)| (key, value.into())).collect();
-    let body = json!({
-        "namespace": args.place.namespace,
-        "group": args.place.group,
-        "service": args.service,
-        "ip": args.address.ip,
-        "port": args.address.port,
-        "cluster": args.cluster,
-        "weight": args.weight,
-        "metadata": metadata,
-        "ephemeral": !args.persistent,
-    });
-    let answer = args.target.post("/instances", &body).await?;
-    args.target.report(&answer, &format!("registered {}:{} for {}", args.address.ip, args.address.port, args.service))
+    let RegisterArgs {
+        service,
+        address: InstanceArgs { ip, port },
+        cluster,
+        weight,
+        metadata,
+        persistent,
+        place,
+        target,
+    } = args;
+    // JSON has no such numbers, so they would arrive as the default weight.
+    anyhow::ensure!(weight.is_finite(), "the weight must be a number");
+    let request = RegistrationRequest {
+        service: place.reference(&service),
+        ip: (&ip).into(),
+        port,
+        cluster: cluster.into(),
+        weight: Some(weight),
+        ephemeral: Some(!persistent),
+        metadata: metadata.into_iter().map(|(key, value)| (key.into(), value.into())).collect(),
+        ..RegistrationRequest::default()
+    };
+    let answer: RegistrationResponse = target.post("/instances", &request).await?;
+    target.report(&answer, &format!("registered {ip}:{port} for {service}"))
 }
 
 /// Deregisters a persistent or manually registered instance. If there is none, says so and still succeeds.
@@ -242,17 +261,11 @@ async fn deregister(
     DeregisterArgs { service, address, persistent, place, target }: DeregisterArgs,
 ) -> anyhow::Result<ExitCode> {
     let port = address.port.to_string();
-    let query = [
-        ("service", service.as_str()),
-        ("group", &place.group),
-        ("namespace", &place.namespace),
-        ("ip", &address.ip),
-        ("port", &port),
-        ("ephemeral", if persistent { "false" } else { "true" }),
-    ];
-    let answer = target.delete("/instances", &query).await?;
+    let ephemeral = if persistent { "false" } else { "true" };
+    let query = place.query(&service, &[("ip", &address.ip), ("port", &port), ("ephemeral", ephemeral)]);
+    let answer: DeregistrationResponse = target.delete("/instances", &query).await?;
     let address = format!("{}:{port}", address.ip);
-    let done = if answer["deregistered"] == true {
+    let done = if answer.deregistered {
         format!("deregistered {address} from {service}")
     } else if persistent {
         format!("nothing to do: {service} has no persistent instance {address}")

@@ -41,11 +41,13 @@ mod xds;
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
+use compact_str::CompactString;
 use futures_util::future::LocalBoxFuture;
 use node_address::NodeAddress;
 use roster_model::{HostPort, moment};
 use roster_process::terminal::{print, say};
-use serde_json::Value;
+use roster_schema::ServiceReference;
+use serde::Serialize;
 
 // No doc comment, because clap would show it as the help of `roster`.
 #[expect(
@@ -106,8 +108,12 @@ struct ApiArgs {
 
 impl ApiArgs {
     /// Prints the result of a command: `json` with `--json`, and otherwise `text`.
-    fn report(&self, json: &Value, text: &str) -> anyhow::Result<ExitCode> {
-        if self.json { print(format_args!("{json}")) } else { print(format_args!("{text}")) }?;
+    fn report(&self, json: &impl Serialize, text: &str) -> anyhow::Result<ExitCode> {
+        if self.json {
+            print(format_args!("{}", serde_json::to_string(json)?))
+        } else {
+            print(format_args!("{text}"))
+        }?;
         Ok(ExitCode::SUCCESS)
     }
 }
@@ -121,6 +127,18 @@ struct ServiceGroup {
     /// Group of the service.
     #[arg(long, default_value = roster_model::DEFAULT_GROUP)]
     group: String,
+}
+
+impl ServiceGroup {
+    /// Names the service `name` of this namespace and group, for the body of a request.
+    fn reference(&self, name: &str) -> ServiceReference {
+        ServiceReference { namespace: (&self.namespace).into(), group: (&self.group).into(), service: name.into() }
+    }
+
+    /// Names the service `name` of this namespace and group in a query, followed by the parameters `more`.
+    fn query<'a>(&'a self, name: &'a str, more: &[(&'a str, &'a str)]) -> Vec<(&'a str, &'a str)> {
+        [&[("namespace", &*self.namespace), ("group", &self.group), ("service", name)], more].concat()
+    }
 }
 
 /// Runs a command. The future is boxed so that this crate compiles it, and not the caller (decision 57).
@@ -157,35 +175,33 @@ fn printable(text: &str) -> String {
     text.chars().map(escaped).collect()
 }
 
-/// A text in a JSON object, safe to print. Empty if it is missing.
-fn text(of: &Value, key: &str) -> String {
-    printable(of[key].as_str().unwrap_or_default())
+/// Joins names with commas, safe to print.
+fn joined(names: &[CompactString]) -> String {
+    printable(&names.join(", "))
 }
 
-/// The elements of a JSON array. Empty for any other value.
-fn items(list: &Value) -> &[Value] {
-    list.as_array().map_or(&[], Vec::as_slice)
-}
-
-/// Joins the strings of a JSON array with commas, safe to print. Empty for any other value.
-fn texts(list: &Value) -> String {
-    items(list).iter().filter_map(Value::as_str).map(printable).collect::<Vec<_>>().join(", ")
-}
-
-/// Formats an IP and a port from a JSON response as `host:port`, safe to print.
-fn address(ip: &str, port: &Value) -> String {
-    let port = port.as_u64().and_then(|port| port.try_into().ok()).unwrap_or_default();
+/// Formats an IP and a port as `host:port`, safe to print.
+fn address(ip: &str, port: u16) -> String {
     printable(&HostPort { host: ip.into(), port }.to_string())
 }
 
 /// Warns on standard error if a response for the whole cluster is incomplete, and names the silent and down nodes.
-fn say_missing(answer: &Value) {
-    for (nodes, why) in [("silentNodes", "did not answer"), ("downNodes", "are down")] {
-        let nodes = texts(&answer[nodes]);
+fn say_missing(silent: &[CompactString], down: &[CompactString]) {
+    for (nodes, why) in [(silent, "did not answer"), (down, "are down")] {
         if !nodes.is_empty() {
-            say(format_args!("These nodes {why}, and may know more: {nodes}"));
+            say(format_args!("These nodes {why}, and may know more: {}", joined(nodes)));
         }
     }
+}
+
+/// The name that a variant of an enum has in the API, such as `up`.
+fn name_of(variant: &impl Serialize) -> String {
+    serde_json::to_value(variant).ok().and_then(|name| name.as_str().map(str::to_owned)).unwrap_or_default()
+}
+
+/// The cells of a table row, each safe to print.
+fn row(cells: &[&dyn std::fmt::Display]) -> Vec<String> {
+    cells.iter().map(|cell| printable(&cell.to_string())).collect()
 }
 
 /// An empty table with these column names.

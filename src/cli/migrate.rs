@@ -4,18 +4,18 @@ use std::{process::ExitCode, time::Duration};
 
 use anyhow::{Context, bail};
 use clap::{Args, Subcommand};
-use reqwest::Method;
+use roster_bridge::nacos::check::SourceInventory;
 use roster_model::Origin;
 use roster_ops::origins::{OriginState, OriginStatus};
 use roster_process::terminal::say;
-use serde_json::{Value, json};
+use roster_schema::{MigrationRequest, MigrationStartResponse, SwitchConfigsRequest};
 use tokio::time::{Instant, sleep};
 
 use crate::{
     ApiArgs,
     client::OPERATION,
     origins::{FULL_READ, RemoteArgs, WaiverArgs, describe, listing, millis},
-    printable, text,
+    printable,
 };
 
 /// `start` stops waiting when the copy has failed for so long.
@@ -86,13 +86,20 @@ pub(super) struct MigrationStepArgs {
 }
 
 impl MigrationArgs {
-    /// Posts the settings of the migration to `path`. `waive` names the blockers to ignore, separated by commas.
-    async fn send(&self, path: &str, waive: &str, timeout: Duration) -> anyhow::Result<Value> {
-        let body = self.remote.add_to(json!({
-            "readOnly": self.read_only, "overwrite": self.overwrite, "skipUsers": self.skip_users,
-            "rate": self.rate, "holdMillis": millis(self.hold), "grpcTls": self.grpc_tls, "waive": waive,
-        }))?;
-        self.target.call(timeout, Method::POST, path, &[], Some(&body)).await
+    /// The settings of the migration as a request. `waive` names the blockers to ignore, separated by commas.
+    fn request(&self, waive: String) -> anyhow::Result<MigrationRequest> {
+        let Self { grpc_tls, rate, read_only, overwrite, skip_users, .. } = *self;
+        let remote = self.remote.servers()?;
+        Ok(MigrationRequest {
+            remote,
+            grpc_tls,
+            rate,
+            hold_millis: millis(self.hold),
+            read_only,
+            overwrite,
+            skip_users,
+            waive,
+        })
     }
 }
 
@@ -101,10 +108,10 @@ pub(super) async fn run(command: MigrateCommand) -> anyhow::Result<ExitCode> {
     match command {
         MigrateCommand::Check(args) => check(&args).await,
         MigrateCommand::Start { args, waiver } => {
-            say(format_args!(
-                "copying from {}",
-                text(&args.send("/migration/start", &waiver.names(), OPERATION).await?, "source")
-            ));
+            let request = args.request(waiver.names())?;
+            let started: MigrationStartResponse =
+                args.target.post_within(OPERATION, "/migration/start", &request).await?;
+            say(format_args!("copying from {}", printable(&started.source)));
             wait(&args.target)
                 .await
                 .context("the copy is not complete; the cluster goes on with it, see `roster migrate status`")?;
@@ -113,58 +120,39 @@ pub(super) async fn run(command: MigrateCommand) -> anyhow::Result<ExitCode> {
         MigrateCommand::Status(target) => show(&target).await,
         MigrateCommand::SwitchConfig { back, step: MigrationStepArgs { waiver, force, target } } => {
             let done = format!("configs are changed in {} from now on", if back { "Nacos" } else { "Roster" });
-            target
-                .change_origin(
-                    "/migration/switch-config",
-                    &json!({"back": back, "waive": waiver.names(), "force": force}),
-                    &done,
-                )
-                .await
+            let request = SwitchConfigsRequest { back, waiver: waiver.with_force(force) };
+            target.change_origin("/migration/switch-config", &request, &done).await
         }
         MigrateCommand::Finish(MigrationStepArgs { waiver, force, target }) => {
-            target
-                .change_origin(
-                    "/migration/finish",
-                    &json!({"waive": waiver.names(), "force": force}),
-                    "finished: Roster does not use Nacos any more",
-                )
-                .await
+            let done = "finished: Roster does not use Nacos any more";
+            target.change_origin("/migration/finish", &waiver.with_force(force), done).await
         }
         MigrateCommand::Abort(MigrationStepArgs { waiver, force, target }) => {
-            target
-                .change_origin(
-                    "/migration/abort",
-                    &json!({"waive": waiver.names(), "force": force}),
-                    "aborted: nothing is mirrored any more",
-                )
-                .await
+            let done = "aborted: nothing is mirrored any more";
+            target.change_origin("/migration/abort", &waiver.with_force(force), done).await
         }
     }
 }
 
 /// Runs `roster migrate check`: prints how much data Nacos has, and what cannot be copied.
 async fn check(args: &MigrationArgs) -> anyhow::Result<ExitCode> {
-    let found = args.send("/migration/check", "", FULL_READ).await?;
-    let mut lines = vec![format!(
-        "{}{}",
-        text(&found, "source"),
-        if found["isWritable"] == true { "" } else { ", only with --read-only" }
-    )];
-    for name in [
-        "namespaces",
-        "services",
-        "ephemeralInstances",
-        "persistentInstances",
-        "configs",
-        "users",
-        "roles",
-        "permissions",
+    let found: SourceInventory =
+        args.target.post_within(FULL_READ, "/migration/check", &args.request(String::new())?).await?;
+    let mut lines =
+        vec![format!("{}{}", printable(&found.source), if found.is_writable { "" } else { ", only with --read-only" })];
+    for (name, count) in [
+        ("namespaces", found.namespaces),
+        ("services", found.services),
+        ("ephemeral instances", found.ephemeral_instances),
+        ("persistent instances", found.persistent_instances),
+        ("configs", found.configs),
+        ("users", found.users),
+        ("roles", found.roles),
+        ("permissions", found.permissions),
     ] {
-        lines.push(format!("{}: {}", name.replace("Instances", " instances"), found[name]));
+        lines.push(format!("{name}: {count}"));
     }
-    let (count, first): (_, Vec<String>) =
-        serde_json::from_value(json!([found["differenceCount"], found["differences"]]))?;
-    lines.push(listing("cannot move, or differs", count, &first));
+    lines.push(listing("cannot move, or differs", Some(found.difference_count), &found.differences));
     args.target.report(&found, &lines.join("\n"))
 }
 
@@ -177,7 +165,7 @@ async fn status(target: &ApiArgs, clients: bool) -> anyhow::Result<Option<Origin
 /// Prints the status of the migration, with the clients that remain on Nacos.
 async fn show(target: &ApiArgs) -> anyhow::Result<ExitCode> {
     let status = status(target, true).await?;
-    target.report(&json!(status), &status.as_ref().map_or_else(|| "no migration runs".to_owned(), describe))
+    target.report(&status, &status.as_ref().map_or_else(|| "no migration runs".to_owned(), describe))
 }
 
 /// Prints the progress until the first full copy is complete. Fails if some items keep failing, or if the bridge has an

@@ -3,12 +3,9 @@
 use std::process::ExitCode;
 
 use clap::Subcommand;
-use reqwest::Method;
-use serde_json::json;
+use roster_schema::{ChangeResponse, CreateNamespaceRequest, NamespaceEntry};
 
-use crate::{ApiArgs, client::call_nacos, items, table, text};
-
-const PATH: &str = "/v3/console/core/namespace";
+use crate::{ApiArgs, row, table};
 
 #[derive(Subcommand)]
 pub(super) enum NamespaceCommand {
@@ -43,35 +40,36 @@ pub(super) enum NamespaceCommand {
 pub(super) async fn run(command: NamespaceCommand) -> anyhow::Result<ExitCode> {
     match command {
         NamespaceCommand::List { target } => {
-            let all = target.get("/namespaces", &[]).await?;
+            let all: Vec<NamespaceEntry> = target.get("/namespaces", &[]).await?;
             let mut table = table(&["ID", "NAME", "CREATED", "DESCRIPTION"]);
-            for one in items(&all) {
-                table.add_row([
-                    text(one, "id"),
-                    text(one, "name"),
-                    one["created"].to_string(),
-                    text(one, "description"),
-                ]);
+            for NamespaceEntry { id, name, description, created } in &all {
+                table.add_row(row(&[id, name, created, &description.as_deref().unwrap_or_default()]));
             }
             target.report(&all, &table.to_string())
         }
         NamespaceCommand::Add { id, name, description, target } => {
             anyhow::ensure!(!id.trim().is_empty(), "the id is blank");
-            create(&target, &id, name.as_ref().unwrap_or(&id), &description).await?;
-            target.report(&json!({"changed": true}), &format!("created the namespace {id}"))
+            let answer = create(&target, &id, name.as_ref().unwrap_or(&id), &description).await?;
+            target.report(&answer, &format!("created the namespace {id}"))
         }
         NamespaceCommand::Remove { id, target } => {
-            let all = target.get("/namespaces", &[]).await?;
-            let is_created = items(&all).iter().any(|one| one["id"] == id && one["created"] == true);
-            anyhow::ensure!(is_created, "nobody created a namespace with the id {id}");
-            call_nacos(&target.server, Method::DELETE, PATH, &[("namespaceId", &id)]).await?;
-            target.report(&json!({"changed": true}), &format!("removed the namespace {id}"))
+            let answer: ChangeResponse = target.delete("/namespaces", &[("id", &id)]).await?;
+            target.report(&answer, &format!("removed the namespace {id}"))
         }
     }
 }
 
-/// Creates a namespace through the console API of Nacos, which Roster serves too.
-pub(super) async fn create(target: &ApiArgs, id: &str, name: &str, description: &str) -> anyhow::Result<()> {
-    let params = [("customNamespaceId", id), ("namespaceName", name), ("namespaceDesc", description)];
-    call_nacos(&target.server, Method::POST, PATH, &params).await.map(drop)
+/// Creates a namespace.
+pub(super) async fn create(
+    target: &ApiArgs,
+    id: &str,
+    name: &str,
+    description: &str,
+) -> anyhow::Result<ChangeResponse> {
+    target
+        .post(
+            "/namespaces",
+            &CreateNamespaceRequest { id: id.into(), name: name.into(), description: description.into() },
+        )
+        .await
 }

@@ -7,9 +7,10 @@ use clap::Args;
 use reqwest::Method;
 use roster_model::{Language, Origin};
 use roster_ops::origins::{OriginState, OriginStatus, frozen_notice};
-use serde_json::{Value, json};
+use roster_schema::{BlockerWaiver, ChangeResponse, MigrationProgress, RemoteServers};
+use serde::Serialize;
 
-use crate::{ApiArgs, client::OPERATION, printable};
+use crate::{ApiArgs, client::OPERATION, name_of, printable};
 
 /// The timeout for a request that reads all of Nacos.
 pub(super) const FULL_READ: Duration = Duration::from_secs(3_600).saturating_add(OPERATION);
@@ -27,6 +28,11 @@ impl WaiverArgs {
     pub(super) fn names(&self) -> String {
         self.waive.join(",")
     }
+
+    /// The waived blockers for a request. With `force`, all blockers are waived.
+    pub(super) fn with_force(&self, force: bool) -> BlockerWaiver {
+        BlockerWaiver { waive: self.names(), force }
+    }
 }
 
 /// The servers of another registry.
@@ -41,14 +47,15 @@ pub(super) struct RemoteArgs {
 }
 
 impl RemoteArgs {
-    /// Adds the URLs, the CA and the credentials of the other registry to the body of a request. The credentials come
+    /// The URLs, the CA and the credentials of the other registry, for a request. The credentials come
     /// from `ROSTER_SOURCE_LOGIN`, because other users of the machine could see a flag.
-    pub(super) fn add_to(&self, mut body: Value) -> anyhow::Result<Value> {
+    pub(super) fn servers(&self) -> anyhow::Result<RemoteServers> {
         let read = |file: &PathBuf| fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()));
-        body["ca"] = self.source_ca.as_ref().map(read).transpose()?.unwrap_or_default().into();
-        body["login"] = env::var("ROSTER_SOURCE_LOGIN").unwrap_or_default().into();
-        body["urls"] = self.urls.join(",").into();
-        Ok(body)
+        Ok(RemoteServers {
+            urls: self.urls.join(","),
+            login: env::var("ROSTER_SOURCE_LOGIN").unwrap_or_default(),
+            ca: self.source_ca.as_ref().map(read).transpose()?.unwrap_or_default(),
+        })
     }
 }
 
@@ -60,14 +67,18 @@ pub(super) fn millis(duration: Option<Duration>) -> Option<u64> {
 impl ApiArgs {
     /// Reads the status of all origins. With `clients` the node also finds out which clients still depend on them.
     pub(super) async fn origins(&self, clients: bool) -> anyhow::Result<Vec<OriginStatus>> {
-        let all = self.call(OPERATION, Method::GET, "/origins", &[("clients", &clients.to_string())], None).await?;
-        Ok(serde_json::from_value(all)?)
+        self.call(OPERATION, Method::GET, "/origins", &[("clients", &clients.to_string())], Vec::new()).await
     }
 
     /// Posts a change of a migration or of a site link, and prints `done`. The timeout is about an hour, because the
     /// node may first read all data of the other registry.
-    pub(super) async fn change_origin(&self, path: &str, body: &Value, done: &str) -> anyhow::Result<ExitCode> {
-        self.report(&self.call(FULL_READ, Method::POST, path, &[], Some(body)).await?, done)
+    pub(super) async fn change_origin(
+        &self,
+        path: &str,
+        body: &impl Serialize,
+        done: &str,
+    ) -> anyhow::Result<ExitCode> {
+        self.report(&self.post_within::<ChangeResponse>(FULL_READ, path, body).await?, done)
     }
 }
 
@@ -82,8 +93,7 @@ pub(super) fn listing(heading: &str, count: Option<usize>, first: &[String]) -> 
 /// Formats the status of an origin for `roster migrate status` and `roster site status`.
 pub(super) fn describe(status: &OriginStatus) -> String {
     let OriginStatus { name, node, services, imported, held, exported, progress: (read, all), .. } = status;
-    let mut lines =
-        vec![format!("{name}: {} {}", json!(status.state).as_str().unwrap_or_default(), status.urls.join(", "))];
+    let mut lines = vec![format!("{name}: {} {}", name_of(&status.state), status.urls.join(", "))];
     lines.extend(status.error.iter().map(|error| format!("error: {}", printable(error))));
     lines.extend(status.age.map(|age| format!("age of the data: {:.1} s, read by {node}", age as f64 / 1_000.0)));
     lines.extend(status.delay.map(|delay| format!("delay of the last change: {delay} ms")));
@@ -101,6 +111,12 @@ pub(super) fn describe(status: &OriginStatus) -> String {
             format!("exported: {exported} instances, by {} nodes", status.exporters.len())
         });
         lines.push(format!("configs are changed in: {}", if status.configs_switched { "Roster" } else { "Nacos" }));
+        if let Some(MigrationProgress { remaining, moving, moved }) = &status.providers {
+            let [remaining, moving, moved] = [remaining, moving, moved].map(|services| services.count);
+            lines.push(format!(
+                "services: {moved} have moved to Roster, {moving} are on both sides, {remaining} remain in Nacos"
+            ));
+        }
         lines.push(listing("clients on Nacos", status.client_count, &status.clients));
     } else if name == Origin::KUBERNETES {
         lines.push(format!("exported: {exported} instances"));

@@ -3,8 +3,9 @@
 use std::process::ExitCode;
 
 use clap::Args;
-use roster_process::terminal::print;
-use serde_json::{Map, Value, json};
+use compact_str::CompactString;
+use roster_schema::{ChangeResponse, ClusterHealthCheck, HealthCheckRequest, HealthCheckSettings, HealthCheckType};
+use serde_json::{Map, Value};
 
 use crate::{ApiArgs, ServiceGroup, printable};
 
@@ -24,10 +25,10 @@ pub(super) struct CheckArgs {
     port: Option<u16>,
     /// Time between two checks of an instance [default: 5s]
     #[arg(long, requires = "CheckTypeArgs")]
-    interval: Option<String>,
+    interval: Option<CompactString>,
     /// A check that takes longer has failed [default: 1s]
     #[arg(long, requires = "CheckTypeArgs")]
-    timeout: Option<String>,
+    timeout: Option<CompactString>,
     /// An instance is unhealthy after this many failed checks in a row [default: 3, or 1 if nobody listens on the port]
     #[arg(long, requires = "CheckTypeArgs")]
     failures: Option<u32>,
@@ -42,10 +43,10 @@ pub(super) struct CheckArgs {
     header: Vec<String>,
     /// Log in to MySQL as this user. The password is read from the environment variable ROSTER_CHECK_PASSWORD.
     #[arg(long, requires = "mysql")]
-    user: Option<String>,
+    user: Option<CompactString>,
     /// Send this query to MySQL after the login.
     #[arg(long, requires = "user")]
-    query: Option<String>,
+    query: Option<CompactString>,
     #[command(flatten)]
     place: ServiceGroup,
     #[command(flatten)]
@@ -66,7 +67,7 @@ struct CheckTypeArgs {
     tcp: bool,
     /// Send a GET request with this path.
     #[arg(long, value_name = "PATH")]
-    http: Option<String>,
+    http: Option<CompactString>,
     /// Read the greeting of a MySQL server.
     #[arg(long)]
     mysql: bool,
@@ -76,27 +77,29 @@ struct CheckTypeArgs {
 }
 
 impl CheckArgs {
-    /// Builds the JSON of the health check that the options describe, with the MySQL password from
+    /// Builds the health check that the options describe, with the MySQL password from
     /// `ROSTER_CHECK_PASSWORD`. `None` if no type of check is given, so that the command only shows the current check.
-    fn checker(&self) -> Option<Value> {
-        let mut checker = match &self.kind {
-            CheckTypeArgs { http: Some(path), .. } => {
-                json!({"type": "HTTP", "path": path, "headers": self.header.join("|"), "expectedResponseCode": self.expect})
-            }
-            CheckTypeArgs { tcp: true, .. } => json!({"type": "TCP"}),
-            CheckTypeArgs { mysql: true, .. } => {
-                let password = std::env::var("ROSTER_CHECK_PASSWORD").ok();
-                json!({"type": "MYSQL", "user": self.user, "pwd": password, "cmd": self.query})
-            }
-            CheckTypeArgs { none: true, .. } => json!({"type": "NONE"}),
+    fn checker(&self) -> Option<HealthCheckSettings> {
+        let kind = match self.kind {
+            CheckTypeArgs { http: Some(_), .. } => HealthCheckType::Http,
+            CheckTypeArgs { tcp: true, .. } => HealthCheckType::Tcp,
+            CheckTypeArgs { mysql: true, .. } => HealthCheckType::Mysql,
+            CheckTypeArgs { none: true, .. } => HealthCheckType::None,
             _ => return None,
         };
-        for (name, value) in [("interval", &self.interval), ("timeout", &self.timeout)] {
-            checker[name] = json!(value);
-        }
-        checker["failures"] = json!(self.failures);
-        checker["recoveries"] = json!(self.recoveries);
-        Some(checker)
+        Some(HealthCheckSettings {
+            kind,
+            path: self.kind.http.clone(),
+            headers: (!self.header.is_empty()).then(|| self.header.join("|").into()),
+            expected_response_code: self.expect,
+            user: self.user.clone(),
+            pwd: std::env::var("ROSTER_CHECK_PASSWORD").ok().filter(|_| self.kind.mysql).map(Into::into),
+            cmd: self.query.clone(),
+            interval: self.interval.clone(),
+            timeout: self.timeout.clone(),
+            failures: self.failures,
+            recoveries: self.recoveries,
+        })
     }
 }
 
@@ -104,31 +107,24 @@ impl CheckArgs {
 pub(super) async fn run(args: CheckArgs) -> anyhow::Result<ExitCode> {
     let CheckArgs { service, cluster, place, target, .. } = &args;
     let Some(checker) = args.checker() else { return show(&args).await };
-    let body = json!({
-        "service": service, "group": place.group, "namespace": place.namespace, "cluster": cluster,
-        "checker": checker, "port": args.port,
-    });
-    let answer = target.post("/services/check", &body).await?;
+    let request = HealthCheckRequest {
+        service: place.reference(service),
+        cluster: Some(cluster.into()),
+        checker,
+        port: args.port,
+    };
+    let answer: ChangeResponse = target.post("/services/check", &request).await?;
     target.report(&answer, &format!("the health check of {service} in cluster {cluster} is changed"))
 }
 
-/// Prints the current health check of a cluster, one setting per line.
-async fn show(args: &CheckArgs) -> anyhow::Result<ExitCode> {
-    let query = [
-        ("service", args.service.as_str()),
-        ("group", &args.place.group),
-        ("namespace", &args.place.namespace),
-        ("cluster", &args.cluster),
-    ];
-    let answer = args.target.get("/services/check", &query).await?;
-    if args.target.json {
-        print(format_args!("{answer}"))?;
-        return Ok(ExitCode::SUCCESS);
-    }
-    let mut settings = answer["checker"].as_object().cloned().unwrap_or_else(Map::new);
-    settings.insert("port".to_owned(), answer["port"].clone());
-    for (name, value) in settings.iter().filter(|(_, value)| !value.is_null() && *value != "") {
-        print(format_args!("{name}: {}", value.as_str().map_or_else(|| value.to_string(), printable)))?;
-    }
-    Ok(ExitCode::SUCCESS)
+/// Prints the current health check of a cluster, one setting per line, under the names that the API has.
+async fn show(CheckArgs { service, cluster, place, target, .. }: &CheckArgs) -> anyhow::Result<ExitCode> {
+    let check: ClusterHealthCheck =
+        target.get("/services/check", &place.query(service, &[("cluster", cluster)])).await?;
+    let mut settings: Map<String, Value> = serde_json::from_value(serde_json::to_value(&check.checker)?)?;
+    settings.extend(check.port.map(|port| ("port".to_owned(), port.into())));
+    let set = settings.iter().filter(|(_, value)| *value != "");
+    let lines =
+        set.map(|(name, value)| format!("{name}: {}", value.as_str().map_or_else(|| value.to_string(), printable)));
+    target.report(&check, &lines.collect::<Vec<_>>().join("\n"))
 }

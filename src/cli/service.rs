@@ -4,12 +4,12 @@ use std::process::ExitCode;
 
 use clap::Subcommand;
 use roster_model::limits;
-use serde_json::{Value, json};
+use roster_schema::{FoundService, ProtectionRequest, ProtectionResponse, ServiceListEntry, ServiceSearchResult};
 
 use crate::{
-    ApiArgs, ServiceGroup, insight, items,
+    ApiArgs, ServiceGroup, insight,
     probe::{self, CheckArgs},
-    table, text,
+    row, table,
 };
 
 #[derive(Subcommand)]
@@ -80,10 +80,10 @@ pub(super) async fn run(command: ServiceCommand) -> anyhow::Result<ExitCode> {
             search(&words.join(" "), &namespace, failing, most, &target).await
         }
         ServiceCommand::Protect { service, threshold, place, target } => {
-            let body = json!({
-                "service": service, "group": place.group, "namespace": place.namespace, "threshold": threshold,
-            });
-            let answer = target.post("/services/protection", &body).await?;
+            // JSON has no such numbers, so they would arrive as no threshold.
+            anyhow::ensure!(threshold.is_none_or(f64::is_finite), "the threshold must be a number");
+            let request = ProtectionRequest { service: place.reference(&service), threshold };
+            let answer: ProtectionResponse = target.post("/services/protection", &request).await?;
             match threshold {
                 Some(threshold) => target.report(&answer, &format!("protection threshold of {service}: {threshold}")),
                 None => target.report(&answer, &format!("{service} is not protected")),
@@ -94,15 +94,10 @@ pub(super) async fn run(command: ServiceCommand) -> anyhow::Result<ExitCode> {
 
 /// Prints the services of a namespace with their numbers of instances and subscribers.
 async fn list(namespace: &str, target: &ApiArgs) -> anyhow::Result<ExitCode> {
-    let services = target.get("/services", &[("namespace", namespace)]).await?;
+    let services: Vec<ServiceListEntry> = target.get("/services", &[("namespace", namespace)]).await?;
     let mut table = table(&["GROUP", "NAME", "INSTANCES", "SUBSCRIBERS"]);
-    for service in items(&services) {
-        table.add_row([
-            text(service, "group"),
-            text(service, "name"),
-            service["instances"].to_string(),
-            service["subscribers"].to_string(),
-        ]);
+    for ServiceListEntry { service, instances, subscribers } in &services {
+        table.add_row(row(&[&service.group, &service.name, instances, subscribers]));
     }
     target.report(&services, &table.to_string())
 }
@@ -112,16 +107,15 @@ pub(super) async fn find(
     filter: &[(&str, &str)],
     limit: usize,
     target: &ApiArgs,
-) -> anyhow::Result<(Vec<Value>, bool)> {
+) -> anyhow::Result<(Vec<FoundService>, bool)> {
     let mut found = Vec::new();
     let mut after = Some(String::new());
     while let Some(next) = after.take_if(|_| found.len() < limit) {
         let size = (limit - found.len()).min(limits::FOUND).to_string();
-        let mut page = target.get("/services/search", &[filter, &[("size", &size), ("after", &next)]].concat()).await?;
-        after = page["next"].as_str().map(str::to_owned);
-        if let Value::Array(services) = page["services"].take() {
-            found.extend(services);
-        }
+        let query = [filter, &[("size", &size), ("after", &next)]].concat();
+        let page: ServiceSearchResult = target.get("/services/search", &query).await?;
+        after = page.next;
+        found.extend(page.services);
     }
     Ok((found, after.is_some()))
 }
@@ -137,23 +131,16 @@ async fn search(
     let filter = [("text", words), ("namespace", namespace), ("failing", &failing.to_string())];
     let (found, has_more) = find(&filter, limit, target).await?;
     let mut table = table(&["NAMESPACE", "GROUP", "NAME", "HEALTHY", "MATCHING"]);
-    for service in &found {
-        let healthy = match (service["instances"] == 0, service["failing"] == true, service["vanished"] == true) {
-            (true, true, _) => "all lost".to_owned(),
-            (true, _, true) => "vanished".to_owned(),
-            _ if service["lost"] != 0 => {
-                format!("{} of {}, {} lost", service["healthy"], service["instances"], service["lost"])
-            }
-            _ => format!("{} of {}", service["healthy"], service["instances"]),
+    for FoundService { service, instances, healthy, failing, lost, vanished, matching, .. } in &found {
+        let health = match instances {
+            0 if *failing => "all lost".to_owned(),
+            0 if *vanished => "vanished".to_owned(),
+            _ if *lost > 0 => format!("{healthy} of {instances}, {lost} lost"),
+            _ => format!("{healthy} of {instances}"),
         };
-        table.add_row([
-            text(service, "namespace"),
-            text(service, "group"),
-            text(service, "name"),
-            healthy,
-            text(service, "matching"),
-        ]);
+        let matching = matching.as_deref().unwrap_or_default();
+        table.add_row(row(&[&service.namespace, &service.group, &service.name, &health, &matching]));
     }
     let more = if has_more { "\nThere are more. Use more words, or --most." } else { "" };
-    target.report(&found.into(), &format!("{table}{more}"))
+    target.report(&found, &format!("{table}{more}"))
 }

@@ -4,7 +4,7 @@ use std::{process::ExitCode, time::Duration};
 
 use clap::Subcommand;
 use roster_model::Origin;
-use serde_json::json;
+use roster_schema::{ChangeResponse, SiteLinkRequest, SitePolicyRequest};
 
 use crate::{
     ApiArgs, ServiceGroup,
@@ -67,30 +67,27 @@ pub(super) enum SiteCommand {
 pub(super) async fn run(command: SiteCommand) -> anyhow::Result<ExitCode> {
     match command {
         SiteCommand::Link { site, remote, services, priority, hold, budget, waiver, force, target } => {
-            let body = json!({"site": site, "services": services, "priority": priority, "holdMillis": millis(hold), "budget": budget, 
-                "waive": waiver.names(), "force": force});
-            target
-                .change_origin(
-                    "/sites",
-                    &remote.add_to(body)?,
-                    &format!("linked the site {site}; see `roster site status`"),
-                )
-                .await
+            let done = format!("linked the site {site}; see `roster site status`");
+            let remote = remote.servers()?;
+            let waiver = waiver.with_force(force);
+            let request =
+                SiteLinkRequest { site, remote, services, priority, hold_millis: millis(hold), budget, waiver };
+            target.change_origin("/sites", &request, &done).await
         }
         SiteCommand::Unlink { site, waiver, target } => target.report(
-            &target.delete("/sites", &[("site", &site), ("waive", &waiver.names())]).await?,
+            &target.delete::<ChangeResponse>("/sites", &[("site", &site), ("waive", &waiver.names())]).await?,
             &format!("unlinked the site {site}"),
         ),
         SiteCommand::Status(target) => {
             let mut all = target.origins(true).await?;
             all.retain(|status| status.name != Origin::NACOS);
             let text = all.iter().map(describe).collect::<Vec<_>>().join("\n\n");
-            target.report(&json!(all), if all.is_empty() { "no site is linked" } else { &text })
+            target.report(&all, if all.is_empty() { "no site is linked" } else { &text })
         }
         SiteCommand::Policy { service, policy, place, target } => {
-            let body =
-                json!({"namespace": place.namespace, "group": place.group, "service": service, "policy": policy});
-            target.report(&target.post("/services/sites", &body).await?, &format!("{service} has the policy {policy}"))
+            let done = format!("{service} has the policy {policy}");
+            let request = SitePolicyRequest { service: place.reference(&service), policy };
+            target.report(&target.post::<ChangeResponse>("/services/sites", &request).await?, &done)
         }
     }
 }

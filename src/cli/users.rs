@@ -9,14 +9,17 @@ use std::{
 
 use anyhow::Context;
 use clap::Subcommand;
-use reqwest::Method;
 use roster_auth::{Authorizer, check_new_password, request_admin_reset};
 use roster_model::{FIRST_ADMIN, limits};
 use roster_process::{login_of_commands, terminal::print};
-use serde_json::{Value, json};
+use roster_schema::{
+    AccountList, ChangeResponse, CreateUserRequest, PasswordRequest, RefusedRequests, RoleAssignment, RolePermission,
+    TokenKeyRequest,
+};
+use serde_json::json;
 use tokio::time::{sleep, timeout};
 
-use crate::{ApiArgs, client::call_account, items, printable, table, text};
+use crate::{ApiArgs, printable, row, table};
 
 #[derive(Subcommand)]
 pub(super) enum UserCommand {
@@ -165,25 +168,26 @@ pub(super) async fn run_user(command: UserCommand) -> anyhow::Result<ExitCode> {
         UserCommand::List { target } => list_users(&target).await,
         UserCommand::Add { name, password: source, target } => {
             let password = source.read()?;
-            call_account(&target.server, Method::POST, "/user", &[("username", &name), ("password", &password)])
-                .await?;
+            let request = CreateUserRequest { user: (&name).into(), password: password.clone() };
+            target.post::<ChangeResponse>("/access/users", &request).await?;
             source.report(&target, &format!("created {name} with"), &password)
         }
         UserCommand::Password { name, password: source, target } => {
             let password = source.read()?;
-            let (_, old) = login_of_commands().filter(|(user, _)| *user == name).unwrap_or_default();
-            let body = json!({"user": name, "password": password, "oldPassword": old});
-            target.post("/access/password", &body).await?;
+            let (_, old_password) = login_of_commands().filter(|(user, _)| *user == name).unwrap_or_default();
+            let request = PasswordRequest { user: (&name).into(), password: password.clone(), old_password };
+            target.post::<ChangeResponse>("/access/password", &request).await?;
             source.report(&target, &format!("{name} has"), &password)
         }
         UserCommand::Remove { name, target } => {
-            change(&target, Method::DELETE, "/user", &[("username", &name)], &format!("{name} is deleted")).await
+            let answer: ChangeResponse = target.delete("/access/users", &[("user", &name)]).await?;
+            target.report(&answer, &printable(&format!("{name} is deleted")))
         }
         UserCommand::ResetAdmin { name, data, password } => reset_admin(&name, &data, &password).await,
         UserCommand::Refused { target } => list_refused(&target).await,
         UserCommand::TokenKey { stdin, revoke, target } => {
-            let key = json!({"key": stdin.then(read_line).transpose()?, "revoke": revoke});
-            let answer = target.post("/access/key", &key).await?;
+            let request = TokenKeyRequest { key: stdin.then(read_line).transpose()?, revoke };
+            let answer: ChangeResponse = target.post("/access/key", &request).await?;
             target.report(&answer, "new tokens are signed with another key")
         }
     }
@@ -219,106 +223,69 @@ async fn reset_admin(name: &str, data: &Path, source: &PasswordSource) -> anyhow
 
 /// Runs a subcommand of `roster role`.
 pub(super) async fn run_role(command: RoleCommand) -> anyhow::Result<ExitCode> {
-    match command {
-        RoleCommand::List { target } => list_roles(&target).await,
+    let (target, answer, done): (_, ChangeResponse, _) = match &command {
+        RoleCommand::List { target } => return list_roles(target).await,
         RoleCommand::Add { role, user, target } => {
-            let params = [("role", role.as_str()), ("username", &user)];
-            change(&target, Method::POST, "/role", &params, &format!("{user} has the role {role}")).await
+            let request = RoleAssignment { role: role.into(), username: user.into() };
+            (target, target.post("/access/roles", &request).await?, format!("{user} has the role {role}"))
         }
         RoleCommand::Remove { role, user, target } => {
-            let params = [("role", role.as_str()), ("username", &user)];
-            change(&target, Method::DELETE, "/role", &params, &format!("{user} no longer has the role {role}")).await
+            let answer = target.delete("/access/roles", &[("role", role), ("username", user)]).await?;
+            (target, answer, format!("{user} no longer has the role {role}"))
         }
-        RoleCommand::Allow(args) => args.change(Method::POST, "now has").await,
-        RoleCommand::Deny(args) => args.change(Method::DELETE, "no longer has").await,
-    }
-}
-
-impl PermissionArgs {
-    /// Grants (POST) or revokes (DELETE) the permission. `now` is the verb of the success message.
-    async fn change(&self, method: Method, now: &str) -> anyhow::Result<ExitCode> {
-        let Self { role, resource, action, target } = self;
-        let params = [("role", role.as_str()), ("resource", resource), ("action", action)];
-        change(target, method, "/permission", &params, &format!("{role} {now} {action} on {resource}")).await
-    }
-}
-
-/// Sends a change of a user, a role or a permission to `path` below `/v3/auth`, and prints the success message `what`.
-/// Deleting something that does not exist is an error.
-async fn change(
-    target: &ApiArgs,
-    method: Method,
-    path: &str,
-    params: &[(&str, &str)],
-    what: &str,
-) -> anyhow::Result<ExitCode> {
-    // The API of Nacos answers "ok" if there is nothing to delete. After a typing error, the access would stay
-    // unnoticed.
-    if method == Method::DELETE {
-        let all = entries(target, &format!("{path}/list")).await?;
-        let exists = all.iter().any(|entry| params.iter().all(|(name, value)| entry[name] == *value));
-        let kind = path.trim_start_matches('/');
-        anyhow::ensure!(
-            exists,
-            "nothing was changed: there is no such {kind}; see `roster user list` and `roster role list`"
-        );
-    }
-    let answer = call_account(&target.server, method, path, params).await?;
-    target.report(&answer, &printable(what))
-}
-
-/// Reads the list of users, roles or permissions at `path`, as one large page.
-async fn entries(target: &ApiArgs, path: &str) -> anyhow::Result<Vec<Value>> {
-    let all = [("pageNo", "1"), ("pageSize", "100000")];
-    Ok(items(&call_account(&target.server, Method::GET, path, &all).await?["pageItems"]).to_vec())
+        RoleCommand::Allow(PermissionArgs { role, resource, action, target }) => {
+            let request = RolePermission { role: role.into(), resource: resource.into(), action: action.into() };
+            (
+                target,
+                target.post("/access/permissions", &request).await?,
+                format!("{role} now has {action} on {resource}"),
+            )
+        }
+        RoleCommand::Deny(PermissionArgs { role, resource, action, target }) => {
+            let query = [("role", role.as_str()), ("resource", resource), ("action", action)];
+            (
+                target,
+                target.delete("/access/permissions", &query).await?,
+                format!("{role} no longer has {action} on {resource}"),
+            )
+        }
+    };
+    target.report(&answer, &printable(&done))
 }
 
 /// Prints each user with its roles.
 async fn list_users(target: &ApiArgs) -> anyhow::Result<ExitCode> {
-    let users = entries(target, "/user/list").await?;
-    let roles = entries(target, "/role/list").await?;
-    let of = |user: &Value| -> Vec<String> {
-        let own = roles.iter().filter(|role| role["username"] == user["username"]);
-        own.map(|role| text(role, "role")).collect()
-    };
-
+    let accounts: AccountList = target.get("/access/accounts", &[]).await?;
     let mut table = table(&["USER", "ROLES"]);
-    for user in &users {
-        table.add_row([text(user, "username"), of(user).join(", ")]);
+    let mut listed = Vec::new();
+    for user in &accounts.users {
+        let roles: Vec<&str> = accounts.roles_of(user).collect();
+        table.add_row(row(&[user, &roles.join(", ")]));
+        listed.push(json!({"name": user, "roles": roles}));
     }
-    let json = users.iter().map(|user| json!({"name": user["username"], "roles": of(user)}));
-    target.report(&json.collect(), &table.to_string())
+    target.report(&listed, &table.to_string())
 }
 
 /// Prints each role with its users and permissions.
 async fn list_roles(target: &ApiArgs) -> anyhow::Result<ExitCode> {
-    let roles = entries(target, "/role/list").await?;
-    let permissions = entries(target, "/permission/list").await?;
-
-    let mut names: Vec<String> = roles.iter().chain(&permissions).map(|entry| text(entry, "role")).collect();
-    names.sort_unstable();
-    names.dedup();
+    let accounts: AccountList = target.get("/access/accounts", &[]).await?;
     let mut table = table(&["ROLE", "USERS", "PERMISSIONS"]);
-    for name in names {
-        let of = |all: &[Value], shown: fn(&Value) -> String| {
-            let own = all.iter().filter(|entry| text(entry, "role") == name);
-            own.map(shown).collect::<Vec<_>>().join(", ")
-        };
-        let users = of(&roles, |role| text(role, "username"));
-        let permissions = of(&permissions, |one| format!("{} {}", text(one, "action"), text(one, "resource")));
-        table.add_row([name.clone(), users, permissions]);
+    for role in accounts.role_names() {
+        let users: Vec<&str> = accounts.users_of(role).collect();
+        let permissions: Vec<String> =
+            accounts.permissions_of(role).map(|one| format!("{} {}", one.action, one.resource)).collect();
+        table.add_row(row(&[&role, &users.join(", "), &permissions.join(", ")]));
     }
-    target.report(&json!({"roles": roles, "permissions": permissions}), &table.to_string())
+    target.report(&accounts, &table.to_string())
 }
 
 /// Prints the requests that were refused, or would be with `auth = on`, so that operators find missing credentials and
 /// permissions.
 async fn list_refused(target: &ApiArgs) -> anyhow::Result<ExitCode> {
-    let refusals = target.get("/access/refusals", &[]).await?;
+    let refusals: Vec<RefusedRequests> = target.get("/access/refusals", &[]).await?;
     let mut table = table(&["FROM", "OPERATION", "FOR", "TIMES", "WHY"]);
-    for one in items(&refusals) {
-        let count = one["count"].to_string();
-        table.add_row([text(one, "from"), text(one, "operation"), text(one, "target"), count, text(one, "why")]);
+    for one in &refusals {
+        table.add_row(row(&[&one.from, &one.operation, &one.target, &one.count, &one.why]));
     }
     target.report(&refusals, &table.to_string())
 }

@@ -16,3 +16,5 @@
 
 pub mod peer;
 pub mod raft;
+
+roster_model::catalog!("cluster");

@@ -1,7 +1,10 @@
 //! Stylesheets, scripts and the icon. They are embedded in the binary, and their names contain a hash of their content.
 //! So browsers keep them for ever.
 
-use std::{io::Write, sync::LazyLock};
+use std::{
+    io::Write,
+    sync::{LazyLock, OnceLock},
+};
 
 use axum::{
     extract::Request,
@@ -14,60 +17,79 @@ use xxhash_rust::xxh3::xxh3_64;
 
 /// A file for browsers.
 pub(super) struct Asset {
-    name: String,
+    /// Its URL, which contains the hash of the content. So a browser never uses an outdated copy.
+    pub(super) href: String,
     kind: &'static str,
     text: &'static str,
-    compressed: Bytes,
+    /// The text with gzip, made by the first request for it.
+    compressed: OnceLock<Bytes>,
 }
 
-/// All files.
+/// All files. `vendor/LICENSES` has the licenses of the libraries.
 pub(super) struct Assets {
     pub(super) style: Asset,
-    pub(super) script: Asset,
     pub(super) icon: Asset,
+    pub(super) live_updates: Asset,
+    pub(super) forms: Asset,
     pub(super) charts: Asset,
-    /// The chart library uPlot, unchanged. Its license is beside it.
+    /// The chart library uPlot.
     pub(super) plot: Asset,
-    pub(super) plot_style: Asset,
+    pub(super) editor: Asset,
+    /// The editor library CodeMirror.
+    pub(super) codemirror: Asset,
 }
 
+/// The libraries are in a cascade layer, so that each rule of the console wins over theirs.
+const STYLE: &str = concat!(
+    "@layer libraries {",
+    include_str!("vendor/pico.min.css"),
+    include_str!("vendor/uPlot.min.css"),
+    "}",
+    include_str!("assets/console.css")
+);
+const SCRIPT_TYPE: &str = "text/javascript; charset=utf-8";
+
 static ASSETS: LazyLock<Assets> = LazyLock::new(|| Assets {
-    style: Asset::new("console.css", "text/css; charset=utf-8", include_str!("assets/console.css")),
-    script: Asset::new("console.js", "text/javascript; charset=utf-8", include_str!("assets/console.js")),
+    style: Asset::new("console.css", "text/css; charset=utf-8", STYLE),
     icon: Asset::new("icon.svg", "image/svg+xml", include_str!("assets/icon.svg")),
-    charts: Asset::new("charts.js", "text/javascript; charset=utf-8", include_str!("assets/charts.js")),
-    plot: Asset::new("uplot.js", "text/javascript; charset=utf-8", include_str!("assets/uplot/uPlot.iife.min.js")),
-    plot_style: Asset::new("uplot.css", "text/css; charset=utf-8", include_str!("assets/uplot/uPlot.min.css")),
+    live_updates: Asset::new("live.js", SCRIPT_TYPE, include_str!("assets/live.js")),
+    forms: Asset::new("forms.js", SCRIPT_TYPE, include_str!("assets/forms.js")),
+    charts: Asset::new("charts.js", SCRIPT_TYPE, include_str!("assets/charts.js")),
+    plot: Asset::new("uplot.js", SCRIPT_TYPE, include_str!("vendor/uPlot.iife.min.js")),
+    editor: Asset::new("editor.js", SCRIPT_TYPE, include_str!("assets/editor.js")),
+    codemirror: Asset::new("codemirror.js", SCRIPT_TYPE, include_str!("vendor/codemirror.min.js")),
 });
 
 impl Assets {
-    /// The embedded files. The first call hashes and compresses them.
+    /// The embedded files. The first call hashes them.
     pub(super) fn get() -> &'static Self {
         &ASSETS
     }
 }
 
 impl Asset {
-    /// Compresses a file once, and puts the hash of its content before its name. `kind` is the content type.
+    /// Puts the hash of a file's content before its name. `kind` is the content type.
     fn new(name: &str, kind: &'static str, text: &'static str) -> Self {
-        let mut compressed = GzEncoder::new(Vec::new(), Compression::best());
-        let compressed = compressed.write_all(text.as_bytes()).and_then(|()| compressed.finish());
-        let compressed = compressed.expect("writes to memory do not fail").into();
-        Self { name: format!("{:016x}-{name}", xxh3_64(text.as_bytes())), kind, text, compressed }
+        let href = format!("/console/assets/{:016x}-{name}", xxh3_64(text.as_bytes()));
+        Self { href, kind, text, compressed: OnceLock::new() }
     }
 
-    /// The URL of the file. The URL contains the hash of the content, so a browser never uses an outdated copy.
-    pub(super) fn href(&self) -> String {
-        format!("/console/assets/{}", self.name)
+    fn compressed(&self) -> Bytes {
+        let compress = || {
+            let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
+            let compressed = encoder.write_all(self.text.as_bytes()).and_then(|()| encoder.finish());
+            compressed.expect("writes to memory do not fail").into()
+        };
+        self.compressed.get_or_init(compress).clone()
     }
 }
 
 /// `GET /console/assets/{name}`: an embedded file, cacheable for a year, and compressed if the browser accepts gzip.
 pub(super) fn serve(request: &Request) -> Response {
-    let all = Assets::get();
-    let Some(asset) = [&all.style, &all.script, &all.icon, &all.charts, &all.plot, &all.plot_style]
+    let Assets { style, icon, live_updates, forms, charts, plot, editor, codemirror } = Assets::get();
+    let Some(asset) = [style, icon, live_updates, forms, charts, plot, editor, codemirror]
         .into_iter()
-        .find(|asset| asset.href() == request.uri().path())
+        .find(|asset| asset.href == request.uri().path())
     else {
         return StatusCode::NOT_FOUND.into_response();
     };
@@ -80,7 +102,7 @@ pub(super) fn serve(request: &Request) -> Response {
     let accepted =
         request.headers().get(header::ACCEPT_ENCODING).and_then(|value| value.to_str().ok()).unwrap_or_default();
     if accepted.split(',').any(|one| one.trim() == "gzip") {
-        (shared, [(header::CONTENT_ENCODING, "gzip")], asset.compressed.clone()).into_response()
+        (shared, [(header::CONTENT_ENCODING, "gzip")], asset.compressed()).into_response()
     } else {
         (shared, asset.text).into_response()
     }

@@ -1,14 +1,15 @@
 //! The confirmation page for changes of instances, with their effect.
 
 use askama::Template;
-use axum::http::StatusCode;
-use roster_auth::AuthError;
+use roster_schema::{DependencyEntry, DependencyList, InstanceDetail, InstancePage, ServiceName, SubscriberList};
 
 use crate::{
-    dependencies::DependencyRow,
-    frame::{Frame, Section, url},
-    service::{InstanceListView, InstanceRow, ServiceNames, SubscriberListView},
+    dependencies,
+    frame::{Frame, Section},
+    links::{self, service_query},
+    service::{detailed_state, instance_key},
     visit::{PageError, PageResult, Visit},
+    widgets::{KeyFigure, Texts},
 };
 
 /// The most instances that are changed at once.
@@ -23,6 +24,7 @@ enum InstanceAction {
     Disable,
     Drain,
     Weight,
+    Metadata,
     /// Only for persistent instances. The client of another one would register it again.
     Remove,
 }
@@ -34,6 +36,7 @@ impl InstanceAction {
             "enable" => Self::Enable,
             "drain" => Self::Drain,
             "weight" => Self::Weight,
+            "metadata" => Self::Metadata,
             "remove" => Self::Remove,
             _ => Self::Disable,
         }
@@ -44,59 +47,65 @@ impl InstanceAction {
 #[template(path = "changes.html")]
 struct ChangesPage<'a> {
     frame: Frame<'a>,
-    names: ServiceNames<'a>,
+    service: &'a ServiceName,
     change: InstanceAction,
-    back: String,
-    chosen: Vec<InstanceRow>,
-    readers: SubscriberListView,
-    callers: Vec<DependencyRow>,
-    ready: usize,
-    ready_after: usize,
+    chosen: Vec<InstanceDetail>,
+    readers: SubscriberList,
+    callers: Vec<DependencyEntry>,
+    figures: Vec<KeyFigure>,
+    /// Whether no callable instance would be left.
+    leaves_none: bool,
 }
 
 /// `GET /console/service/change?namespace=&group=&service=&action=&instance=&instance=…`: asks the visitor to confirm a
 /// change, and shows how many callable instances would remain and who calls them. Changes nothing itself.
 pub(super) async fn show(visit: &Visit) -> PageResult {
-    let names = ServiceNames::of(visit);
+    let service = visit.service();
+    let names = service_query(&service);
     let change = InstanceAction::parse(visit.param("action"));
-    if !visit.may_change(names.namespace, names.group, names.service) {
-        let message = AuthError::Denied(visit.user.clone().unwrap_or_default()).to_string();
-        return Err(PageError::Api { status: StatusCode::FORBIDDEN, message });
+    if !visit.may_change(&service) {
+        return Err(PageError::Forbidden);
     }
     let keys: Vec<&str> = visit.all("instance").take(MAX_INSTANCES).collect();
     let addresses: Vec<&str> =
         keys.iter().map(|key| key.rsplit_once('/').map_or(*key, |(address, _)| address)).collect();
     let addresses = addresses.join(",");
     let page_size = FOUND.to_string();
-    let query = names.query().into_iter().chain([("address", addresses.as_str()), ("pageSize", &page_size)]);
-    let (found, readers) =
-        tokio::join!(visit.ask::<InstanceListView>("/roster/v1/services/instances", query), names.subscribers(visit));
-    let InstanceListView { totals, instances, .. } = found?;
+    let query = names.into_iter().chain([("address", addresses.as_str()), ("pageSize", &page_size)]);
+    let (found, readers, dependencies) = tokio::join!(
+        visit.ask::<InstancePage>("/roster/v1/services/instances", query),
+        visit.ask::<SubscriberList>("/roster/v1/services/subscribers", names),
+        visit.ask::<DependencyList>("/roster/v1/services/dependencies", names),
+    );
+    let InstancePage { totals, instances: mut chosen, .. } = found?;
     let readers = readers?;
-    let callers = names.dependencies(visit).await?.callers;
-    let chosen: Vec<InstanceRow> = instances.into_iter().filter(|it| keys.contains(&it.key().as_str())).collect();
+    chosen.retain(|one| keys.contains(&instance_key(&one.host).as_str()));
+    let hosts = chosen.iter().map(|one| &one.host);
     let ready = totals.callable;
-    let callable = chosen.iter().filter(|instance| instance.is_callable()).count();
-    let text = visit.text;
+    let with_them = ready + hosts.clone().filter(|host| !host.is_callable() && host.healthy).count();
+    let without_them = ready.saturating_sub(hosts.filter(|host| host.is_callable()).count());
     let (title, ready_after) = match change {
-        InstanceAction::Enable => {
-            (text.enable, ready + chosen.iter().filter(|it| !it.is_callable() && it.healthy).count())
-        }
-        InstanceAction::Disable => (text.disable, ready.saturating_sub(callable)),
-        InstanceAction::Drain => (text.drain, ready.saturating_sub(callable)),
-        InstanceAction::Remove => (text.remove, ready.saturating_sub(callable)),
-        InstanceAction::Weight => (text.change_weight, ready),
+        InstanceAction::Enable => (visit.t("enable"), Some(with_them)),
+        InstanceAction::Disable => (visit.t("disable"), Some(without_them)),
+        InstanceAction::Drain => (visit.t("drain"), Some(without_them)),
+        InstanceAction::Remove => (visit.t("remove"), Some(without_them)),
+        InstanceAction::Weight => (visit.t("change-weight"), None),
+        InstanceAction::Metadata => (visit.t("edit-metadata"), None),
     };
+    let mut figures = vec![
+        KeyFigure::new(visit.t("get-new-list"), readers.count as usize, "#subscribers"),
+        KeyFigure::new(visit.t("ready-before"), ready, ""),
+    ];
+    figures.extend(ready_after.map(|count| KeyFigure::new(visit.t("ready-after"), count, "")));
     let page = ChangesPage {
-        frame: visit.frame(Section::Services, format!("{title}: {}", names.service)),
-        back: url("/console/service", names.query()),
-        names,
+        frame: visit.frame(Section::Services, title),
+        service: &service,
         change,
         chosen,
         readers,
-        callers,
-        ready,
-        ready_after,
+        callers: dependencies?.callers,
+        figures,
+        leaves_none: ready_after == Some(0),
     };
     Ok(page.render()?)
 }

@@ -2,37 +2,24 @@
 //! from it.
 
 use roster_model::Millis;
-use serde::Deserialize;
-use serde_json::Value;
+use roster_schema::{ClusterTrendPoint, ClusterTrendReport, ErrorCode, ServiceName, ServiceTrendReport, TrendMark};
+use serde::de::DeserializeOwned;
 
 use crate::{
-    frame::{moment, url},
-    service::ServiceNames,
+    links::{service_query, url},
     visit::{PageError, Visit},
+    widgets::{Label, Texts},
 };
-
-/// A trend, as the API returns it.
-#[derive(Deserialize)]
-struct TrendView {
-    points: Vec<Value>,
-    #[serde(default)]
-    marks: Vec<ChartMark>,
-}
-
-/// A change by a person.
-#[derive(Clone, Deserialize)]
-pub(super) struct ChartMark {
-    at: Millis,
-    pub(super) text: String,
-}
 
 /// One graph.
 pub(super) struct Chart {
-    pub(super) title: &'static str,
-    pub(super) series: Vec<&'static str>,
+    pub(super) title: Label,
+    /// The label of each line.
+    pub(super) series: Vec<Label>,
     /// A time, and the value of each series.
-    pub(super) rows: Vec<(String, Vec<Option<u64>>)>,
-    pub(super) marks: Vec<ChartMark>,
+    pub(super) rows: Vec<(Millis, Vec<Option<u64>>)>,
+    /// The changes by people.
+    pub(super) marks: Vec<TrendMark>,
 }
 
 /// The graphs of a page.
@@ -44,32 +31,13 @@ pub(super) struct Charts {
     pub(super) other: String,
 }
 
-impl ChartMark {
-    /// The time of the change, formatted for the page.
-    pub(super) fn moment(&self) -> String {
-        moment(self.at)
-    }
-}
-
 impl Chart {
-    /// Builds a graph from a trend. `series` has the label of each line, and the JSON member of the points with its
-    /// values.
-    fn new(title: &'static str, TrendView { points, marks }: &TrendView, series: &[(&'static str, &str)]) -> Self {
-        let row = |point: &Value| {
-            let values = series.iter().map(|(_, member)| point[member].as_u64()).collect();
-            (moment(point["at"].as_u64().unwrap_or_default()), values)
-        };
-        let rows = points.iter().map(row).collect();
-        let series = series.iter().map(|(label, _)| *label).collect();
-        Self { title, series, rows, marks: marks.clone() }
-    }
-
     /// For each series with values: its label, and its lowest, highest and last value. Series without any value are
     /// left out.
-    pub(super) fn ranges(&self) -> impl Iterator<Item = (&str, [u64; 3])> {
+    pub(super) fn ranges(&self) -> impl Iterator<Item = (&Label, [u64; 3])> {
         self.series.iter().enumerate().filter_map(|(place, label)| {
             let values = || self.rows.iter().filter_map(move |(_, values)| values[place]);
-            Some((*label, [values().min()?, values().max()?, values().next_back()?]))
+            Some((label, [values().min()?, values().max()?, values().next_back()?]))
         })
     }
 }
@@ -77,38 +45,42 @@ impl Chart {
 impl Charts {
     /// Reads the trend of the last hour or day from the path `api`, and builds its graphs with `charts`. `page` is the
     /// path for the link to the other period. None if the flight recorder is off.
-    async fn read(
+    async fn read<T: DeserializeOwned>(
         visit: &Visit,
         page: &str,
         api: &str,
         query: &[(&str, &str)],
-        charts: impl FnOnce(&TrendView) -> Vec<Chart>,
+        charts: impl FnOnce(T) -> Vec<Chart>,
     ) -> Result<Option<Self>, PageError> {
         let is_day = visit.param("period") == "day";
         let within = [("within", if is_day { "86400000" } else { "3600000" })];
-        let trend = visit.ask_if_recorded(api, query.iter().copied().chain(within)).await?;
+        let trend = visit.ask_unless(ErrorCode::RecorderOff, api, query.iter().copied().chain(within)).await?;
         let other = url(page, query.iter().copied().chain([("period", if is_day { "" } else { "day" })]));
-        Ok(trend.map(|trend| Self { all: charts(&trend), is_day, other }))
+        Ok(trend.map(|trend| Self { all: charts(trend), is_day, other }))
     }
 
     /// The graph of all and of healthy instances of a service. None if the flight recorder is off.
-    pub(super) async fn of_service(visit: &Visit, names: &ServiceNames<'_>) -> Result<Option<Self>, PageError> {
-        let text = visit.text;
-        let series = [(text.total, "instances"), (text.healthy, "healthy")];
-        Self::read(visit, "/console/service", "/roster/v1/services/trend", &names.query(), |trend| {
-            vec![Chart::new(text.instances, trend, &series)]
-        })
-        .await
+    pub(super) async fn of_service(visit: &Visit, service: &ServiceName) -> Result<Option<Self>, PageError> {
+        let charts = |ServiceTrendReport { points, marks }| {
+            let rows = points.iter().map(|one| (one.at, vec![Some(one.instances as u64), Some(one.healthy as u64)]));
+            let series = vec![visit.t("total"), visit.t("healthy")];
+            vec![Chart { title: visit.t("instances"), series, rows: rows.collect(), marks }]
+        };
+        Self::read(visit, "/console/service", "/roster/v1/services/trend", &service_query(service), charts).await
     }
 
     /// The graphs of the overview: instances, connections and push latency. None if the flight recorder is off.
     pub(super) async fn of_cluster(visit: &Visit) -> Result<Option<Self>, PageError> {
-        let text = visit.text;
-        let charts = |trend: &TrendView| {
+        let charts = |trend: ClusterTrendReport| {
+            let chart = |title, series, values: fn(&ClusterTrendPoint) -> Vec<Option<u64>>| {
+                let rows = trend.points.iter().map(|point| (point.at, values(point))).collect();
+                Chart { title, series, rows, marks: Vec::new() }
+            };
+            let latencies = vec![visit.t("slowest"), visit.t("mean")];
             vec![
-                Chart::new(text.instances, trend, &[(text.instances, "instances")]),
-                Chart::new(text.connections, trend, &[(text.connections, "connections")]),
-                Chart::new(text.push_latency, trend, &[(text.slowest, "slowestPush"), (text.mean, "meanPush")]),
+                chart(visit.t("instances"), vec![visit.t("instances")], |point| vec![Some(point.instances)]),
+                chart(visit.t("connections"), vec![visit.t("connections")], |point| vec![Some(point.connections)]),
+                chart(visit.t("push-latency"), latencies, |point| vec![point.slowest_push, point.mean_push]),
             ]
         };
         Self::read(visit, super::ROOT, "/roster/v1/cluster/trend", &[], charts).await

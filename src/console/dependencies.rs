@@ -1,8 +1,8 @@
 //! The callers and the callees of a service, as a graph and as a table.
 
-use serde::Deserialize;
+use roster_schema::{DependencyEntry, DependencyList};
 
-use crate::{clients::ServiceLink, texts::Texts};
+use crate::links;
 
 /// The most boxes on each side of the graph. The table has all.
 const DRAWN: usize = 10;
@@ -11,37 +11,25 @@ const ROW: usize = 40;
 /// The most characters in a box.
 const LABEL: usize = 26;
 
-/// Who calls whom, as the API returns it.
-#[derive(Deserialize)]
-pub(super) struct DependencyListView {
-    pub(super) callers: Vec<DependencyRow>,
-    pub(super) callees: Vec<DependencyRow>,
+/// The name of a caller or a callee: its service, or else its application.
+pub(super) fn name(entry: &DependencyEntry) -> &str {
+    entry.service.as_ref().map_or(&entry.app, |service| &service.name)
 }
 
-#[derive(Deserialize)]
-pub(super) struct DependencyRow {
-    service: Option<ServiceLink>,
-    app: String,
-    pub(super) clients: u64,
+/// The page of a caller's or a callee's service. `None` for a caller that registers no service.
+pub(super) fn href(entry: &DependencyEntry) -> Option<String> {
+    entry.service.as_ref().map(links::service)
 }
 
-impl DependencyRow {
-    /// The name of the caller or callee: its service, or else its application.
-    pub(super) fn name(&self) -> &str {
-        self.service.as_ref().map_or(&self.app, |service| &service.name)
-    }
-
-    /// The console URL of this caller's or callee's service. `None` for a caller that registers no service.
-    pub(super) fn href(&self) -> Option<String> {
-        self.service.as_ref().map(ServiceLink::href)
-    }
+/// The layout of the graph: callers on the left, the service in the middle, and callees on the right.
+pub(super) struct DependencyGraph {
+    pub(super) callers: Vec<DependencyEntry>,
+    pub(super) callees: Vec<DependencyEntry>,
 }
 
-impl DependencyListView {
-    /// The callers and then the callees, each list with the text that names its direction in the table, such as "calls
-    /// this service".
-    pub(super) fn sides(&self, text: &Texts) -> [(&[DependencyRow], &'static str); 2] {
-        [(&self.callers, text.calls_it), (&self.callees, text.callee)]
+impl DependencyGraph {
+    pub(super) fn new(DependencyList { callers, callees, .. }: DependencyList) -> Self {
+        Self { callers, callees }
     }
 
     /// The height of the graph, in pixels.
@@ -51,7 +39,7 @@ impl DependencyListView {
 
     /// The first [`DRAWN`] callers and callees, each with the position of its box in the graph: the x of its left edge
     /// and the y of its middle, in pixels.
-    pub(super) fn boxes(&self) -> impl Iterator<Item = (&DependencyRow, usize, usize)> {
+    pub(super) fn boxes(&self) -> impl Iterator<Item = (&DependencyEntry, usize, usize)> {
         [(&self.callers, 1), (&self.callees, 599)].into_iter().flat_map(|(side, left)| {
             let top = (self.height() + ROW - ROW * side.len().min(DRAWN)) / 2;
             side.iter().take(DRAWN).enumerate().map(move |(place, one)| (one, left, top + ROW * place))

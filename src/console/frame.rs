@@ -1,9 +1,19 @@
-//! The layout that all pages share: navigation, links, and the formats of numbers and times.
+//! The layout that all pages share: navigation, the namespace switch, and the formats of numbers and times.
 
-pub(super) use roster_model::moment;
-use roster_model::{Millis, ResourceKind};
+use std::fmt::Display;
 
-use crate::{assets::Assets, texts::Texts, visit::Visit};
+use std::borrow::Borrow;
+
+use roster_model::{Language, Millis, ResourceKind, moment};
+use roster_schema::NamespaceEntry;
+
+use crate::{
+    ROOT,
+    assets::Assets,
+    links::{self, url},
+    visit::Visit,
+    widgets::{Icon, Label, Texts, Timestamp, grouped, icon},
+};
 
 /// Entries per page of a list.
 pub(super) const PAGE_SIZE: usize = 50;
@@ -23,100 +33,131 @@ pub(super) enum Section {
     Audit,
 }
 
-/// A link, and whether it leads to this page.
+impl Section {
+    /// The path of the first page of the section.
+    fn path(self) -> &'static str {
+        match self {
+            Self::None | Self::Overview => ROOT,
+            Self::Services => "/console/services",
+            Self::Configs => "/console/configs",
+            Self::Cluster => "/console/cluster",
+            Self::Origins => "/console/origins",
+            Self::Problems => "/console/problems",
+            Self::Namespaces => "/console/namespaces",
+            Self::Users => "/console/users",
+            Self::Audit => "/console/audit",
+        }
+    }
+}
+
+/// A link in the navigation, and whether it leads to the section of this page.
 pub(super) struct NavLink {
     pub(super) href: String,
-    pub(super) name: String,
+    pub(super) icon: Icon,
+    pub(super) name: Label,
     pub(super) is_here: bool,
 }
 
 /// The parts of a page around its content.
 pub(super) struct Frame<'a> {
-    pub(super) text: &'static Texts,
+    pub(super) language: Language,
     pub(super) assets: &'static Assets,
     pub(super) title: String,
     pub(super) user: &'a str,
     pub(super) is_admin: bool,
     pub(super) sections: Vec<NavLink>,
-    /// This page in the other language.
-    pub(super) other_language: String,
+    /// The first page of this page's section. The namespace switch leads there.
+    pub(super) section_path: &'static str,
+    /// This page in the other language, and the code of that language.
+    pub(super) other_language: (String, &'static str),
     /// The address of this node, as the browser knows it.
     pub(super) host: &'a str,
     /// The namespace of the page.
     pub(super) namespace: &'a str,
+    /// The namespaces in which the visitor may read something.
+    pub(super) namespaces: &'a [NamespaceEntry],
 }
 
 impl Visit {
-    /// Builds the data for the layout around a page: title, user, language switch, and links to the sections that the
-    /// visitor may see, with `section` as the current one.
+    /// Builds the data for the layout around a page: title, user, switches, and links to the sections that the visitor
+    /// may see, with `section` as the current one.
     pub(super) fn frame(&self, section: Section, title: impl Into<String>) -> Frame<'_> {
-        let text = self.text;
-        let namespace = Some(self.param("namespace")).filter(|id| *id != "*").unwrap_or_default();
+        // All links keep a namespace that the URL names.
+        let named = Some(self.param("namespace")).filter(|id| *id != "*").unwrap_or_default();
         let reads = |kind| self.principal.reads_some(kind, None);
-        let of_namespace = |path| url(path, [("namespace", namespace)]);
         let all = [
-            (Section::Overview, super::ROOT.to_owned(), text.overview, true),
-            (Section::Services, of_namespace("/console/services"), text.services, reads(ResourceKind::Services)),
-            (Section::Configs, of_namespace("/console/configs"), text.configs, reads(ResourceKind::Configs)),
-            (Section::Cluster, "/console/cluster".to_owned(), text.cluster, true),
-            (Section::Origins, "/console/origins".to_owned(), text.origins, self.is_admin),
-            (Section::Problems, "/console/problems".to_owned(), text.problems, self.is_admin),
-            (Section::Namespaces, "/console/namespaces".to_owned(), text.namespaces, true),
-            (Section::Users, "/console/users".to_owned(), text.users, self.is_admin),
-            (Section::Audit, "/console/audit".to_owned(), text.audit, self.is_admin),
+            (Section::Overview, icon("layout-dashboard"), self.t("overview"), true),
+            (Section::Services, icon("boxes"), self.t("services"), reads(ResourceKind::Services)),
+            (Section::Configs, icon("file-code"), self.t("configs"), reads(ResourceKind::Configs)),
+            (Section::Cluster, icon("server"), self.t("cluster"), true),
+            (Section::Origins, icon("arrow-left-right"), self.t("origins"), self.is_admin),
+            (Section::Problems, icon("stethoscope"), self.t("problems"), self.is_admin),
+            (Section::Namespaces, icon("layers"), self.t("namespaces"), true),
+            (Section::Users, icon("users"), self.t("users"), self.is_admin),
+            (Section::Audit, icon("scroll-text"), self.t("audit"), self.is_admin),
         ];
-        let seen = all.into_iter().filter(|(.., is_seen)| *is_seen);
-        let sections =
-            seen.map(|(of, href, name, _)| NavLink { href, name: name.to_owned(), is_here: of == section }).collect();
+        let sections = all.into_iter().filter(|(.., is_seen)| *is_seen).map(|(of, icon, name, _)| NavLink {
+            href: links::in_namespace(of.path(), named),
+            icon,
+            name,
+            is_here: of == section,
+        });
+        let other = if self.language == Language::English { Language::Chinese } else { Language::English }.code();
         let separator = if self.uri.query().is_some_and(|query| !query.is_empty()) { '&' } else { '?' };
         let here = self.uri.path_and_query().map_or("", |here| here.as_str());
         Frame {
-            text,
+            language: self.language,
             assets: Assets::get(),
             title: title.into(),
             user: self.user.as_deref().unwrap_or_default(),
             is_admin: self.is_admin,
-            sections,
-            other_language: format!("{here}{separator}language={}", text.other_code),
+            sections: sections.collect(),
+            section_path: section.path(),
+            other_language: (format!("{here}{separator}language={other}"), other),
             host: self.host(),
-            namespace: Some(self.namespace()).filter(|id| *id != "*").unwrap_or(&self.home),
+            namespace: if named.is_empty() { &self.home } else { named },
+            namespaces: &self.namespaces,
         }
     }
 }
 
-/// A path with a query. Empty values are left out.
-pub(super) fn url<'a>(path: &str, query: impl IntoIterator<Item = (&'a str, &'a str)>) -> String {
-    let mut encoded = form_urlencoded::Serializer::new(String::new());
-    encoded.extend_pairs(query.into_iter().filter(|(_, value)| !value.is_empty()));
-    let query = encoded.finish();
-    if query.is_empty() { path.to_owned() } else { format!("{path}?{query}") }
-}
-
-/// The URL of a service's page in the console.
-pub(super) fn service_url(namespace: &str, group: &str, service: &str) -> String {
-    url("/console/service", [("namespace", namespace), ("group", group), ("service", service)])
-}
-
-/// Formats a duration in the language of `text`, rounded down to its greatest unit, such as `3 min`.
-pub(super) fn duration(text: &Texts, millis: Millis) -> String {
-    let units = [(86_400_000, text.days), (3_600_000, text.hours), (60_000, text.minutes), (1_000, text.seconds)];
-    match units.into_iter().find(|(length, _)| millis >= *length) {
-        Some((length, unit)) => format!("{} {unit}", millis / length),
-        None => format!("{millis} ms"),
+impl Texts for Frame<'_> {
+    fn language(&self) -> Language {
+        self.language
     }
 }
 
-/// A number with a comma between thousands.
-pub(super) fn grouped(number: usize) -> String {
-    let digits = number.to_string();
-    let mut shown = String::new();
-    for (place, digit) in digits.chars().enumerate() {
-        if place > 0 && (digits.len() - place).is_multiple_of(3) {
-            shown.push(',');
+/// What templates call to format values.
+impl Frame<'_> {
+    pub(super) fn icon(&self, name: &'static str) -> Icon {
+        icon(name)
+    }
+
+    /// The markup for a time in milliseconds since 1970.
+    pub(super) fn time(&self, at: impl Borrow<Millis>) -> Timestamp {
+        Timestamp { moment: moment(*at.borrow()) }
+    }
+
+    /// A number with a comma between thousands.
+    pub(super) fn number(&self, number: impl Display) -> String {
+        grouped(number)
+    }
+
+    /// A duration in milliseconds, rounded down to its greatest unit, such as `3 min`.
+    pub(super) fn duration(&self, millis: impl Borrow<Millis>) -> Label {
+        match *millis.borrow() {
+            millis @ ..1_000 => self.t_with("milliseconds", "count", millis),
+            millis @ ..60_000 => self.t_with("seconds", "count", millis / 1_000),
+            millis @ ..3_600_000 => self.t_with("minutes", "count", millis / 60_000),
+            millis @ ..86_400_000 => self.t_with("hours", "count", millis / 3_600_000),
+            millis => self.t_with("days", "count", millis / 86_400_000),
         }
-        shown.push(digit);
     }
-    shown
+
+    /// Whether the namespace of the page is missing in the switch, because nothing exists in it yet.
+    pub(super) fn is_unlisted_namespace(&self) -> bool {
+        self.namespaces.iter().all(|one| one.id != self.namespace)
+    }
 }
 
 /// Links to the other pages of a list.
@@ -140,20 +181,16 @@ impl Pager {
             next: (number < count).then(|| link(number + 1)),
         }
     }
+
+    /// The entries of a whole list that are on this page.
+    pub(super) fn part_of<'a, T>(&self, all: &'a [T]) -> &'a [T] {
+        all.chunks(PAGE_SIZE).nth(self.number - 1).unwrap_or_default()
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::texts::Texts;
-
-    #[test]
-    fn numbers_times_and_durations_are_short() {
-        assert_eq!([0, 999, 1_000, 1_234_567].map(grouped), ["0", "999", "1,000", "1,234,567"]);
-        assert_eq!(moment(1_700_000_000_000), "2023-11-14T22:13:20Z");
-        let english = Texts::of("en");
-        assert_eq!([5, 59_999, 7_200_000].map(|millis| duration(english, millis)), ["5 ms", "59 s", "2 h"]);
-    }
 
     #[test]
     fn the_last_page_has_no_next_one() {

@@ -8,20 +8,26 @@
 //!
 //! The console is a client of the public API. To render a page, it sends requests to the handlers of the API in the
 //! same process, with the login of the visitor (`visit.rs`). So it can show and change nothing that the API does not
-//! allow. Changes are requests of the browser to the API (`assets/console.js`). Pages have no state: each one is in its
-//! URL.
+//! allow. It reads the responses with the types of `roster_schema`. Changes are requests of the browser to the API
+//! (`assets/forms.js`). Pages have no state: each one is in its URL.
+//!
+//! `templates/parts.html` has what several pages share, such as dialogs. The texts are in `src/locales/*/console.ftl`.
+//! `vendor/` has the stylesheet, the editor and the chart library, which other projects maintain.
 
 mod accounts;
 mod assets;
 mod audit;
 mod changes;
 mod charts;
-mod clients;
 mod cluster;
+mod config;
+mod config_changes;
+mod config_review;
 mod configs;
 mod dependencies;
 mod frame;
 mod history;
+mod links;
 mod login;
 mod namespaces;
 mod origins;
@@ -29,10 +35,11 @@ mod overview;
 mod problems;
 mod sentence;
 mod service;
+mod service_settings;
 mod services;
-mod texts;
-mod translation;
+mod topology;
 mod visit;
+mod widgets;
 
 use std::{future::ready, sync::Arc, time::Duration};
 
@@ -53,6 +60,8 @@ use tower::ServiceExt;
 
 use crate::visit::{PageResult, Visit};
 
+roster_model::catalog!("console");
+
 /// Where the pages are.
 const ROOT: &str = "/console/";
 /// Pages load nothing from other hosts, run only the script of the console, and cannot be shown inside other pages.
@@ -71,14 +80,17 @@ type Renderer = for<'a> fn(&'a Visit) -> BoxFuture<'a, PageResult>;
 
 const OVERVIEW: Renderer = |visit| Box::pin(overview::show(visit));
 
-const PAGES: [(&str, Renderer); 14] = [
+const PAGES: [(&str, Renderer); 17] = [
     (ROOT, OVERVIEW),
     ("/console/services", |visit| Box::pin(services::show(visit))),
     ("/console/service", |visit| Box::pin(service::show(visit))),
     ("/console/service/change", |visit| Box::pin(changes::show(visit))),
+    ("/console/service/settings", |visit| Box::pin(service_settings::show(visit))),
     ("/console/history", |visit| Box::pin(history::show(visit))),
     ("/console/configs", |visit| Box::pin(configs::list(visit))),
-    ("/console/config", |visit| Box::pin(configs::show(visit))),
+    ("/console/configs/change", |visit| Box::pin(config_changes::show(visit))),
+    ("/console/config", |visit| Box::pin(config::show(visit))),
+    ("/console/config/review", |visit| Box::pin(config_review::of_version(visit))),
     ("/console/problems", |visit| Box::pin(problems::show(visit))),
     ("/console/cluster", |visit| Box::pin(cluster::show(visit))),
     ("/console/origins", |visit| Box::pin(origins::show(visit))),
@@ -86,6 +98,13 @@ const PAGES: [(&str, Renderer); 14] = [
     ("/console/users", |visit| Box::pin(accounts::show(visit))),
     ("/console/account", |visit| Box::pin(accounts::own(visit))),
     ("/console/audit", |visit| Box::pin(audit::show(visit))),
+];
+
+/// The contents of dialogs that show what a request would change. The browser posts the body of that request, but these
+/// change nothing.
+const PREVIEWS: [(&str, Renderer); 2] = [
+    ("/console/config/review", |visit| Box::pin(config_review::of_draft(visit))),
+    ("/console/configs/import", |visit| Box::pin(config_changes::preview_import(visit))),
 ];
 
 impl Console {
@@ -97,7 +116,7 @@ impl Console {
     }
 }
 
-/// Returns `router`, the public API, with the routes of the console added: pages, login, logout, translation and
+/// Returns `router`, the public API, with the routes of the console added: pages, login, logout and
 /// assets. Pages get their data from that API. The root and the context path show the overview.
 pub fn router(mut router: Router, authorizer: Arc<Authorizer>, settings: &HttpSettings) -> Router {
     let context = &settings.context;
@@ -111,6 +130,9 @@ pub fn router(mut router: Router, authorizer: Arc<Authorizer>, settings: &HttpSe
     for (path, render) in PAGES {
         router = page(render).mount(router, Get, path);
     }
+    for (path, render) in PREVIEWS {
+        router = page(render).mount(router, Post, path);
+    }
     for path in context.and_root().flat_map(|prefix| ["/", "/index.html"].map(|path| format!("{prefix}{path}"))) {
         router = page(OVERVIEW).mount(router, Get, &path);
     }
@@ -122,11 +144,6 @@ pub fn router(mut router: Router, authorizer: Arc<Authorizer>, settings: &HttpSe
         (Get, "/console/login", handler(Box::new(|console, request| Box::pin(ready(login::show(&console, &request)))))),
         (Post, "/console/login", handler(Box::new(|console, request| Box::pin(login::log_in(console, request))))),
         (Post, "/console/logout", handler(Box::new(|console, request| Box::pin(login::log_out(console, request))))),
-        (
-            Get,
-            "/console/translation",
-            handler(Box::new(|_, request| Box::pin(ready(translation::serve(&request).into_response())))),
-        ),
         (Get, "/console/assets/{name}", BoxHandler::new(|request| Box::pin(ready(assets::serve(&request))))),
     ] {
         router = handler.mount(router, method, path);

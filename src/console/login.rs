@@ -10,21 +10,34 @@ use axum::{
 };
 use roster_api::http::{ClientAddress, SESSION_COOKIE, is_from_own_page, session_token};
 use roster_auth::{AuthMode, Credentials, LIFETIME, Principal};
-use roster_model::{DEFAULT_NAMESPACE, ResourceKind};
-use serde_json::Value;
+use roster_model::{DEFAULT_NAMESPACE, Language, ResourceKind};
+use serde::Deserialize;
 
-use crate::{Console, ROOT, assets::Assets, frame::url, texts::Texts, visit::params};
+use crate::{
+    Console, ROOT,
+    assets::Assets,
+    links::url,
+    visit::{language_of, params},
+    widgets::Texts,
+};
 
 #[derive(Template)]
 #[template(path = "login.html")]
 struct LoginPage<'a> {
-    text: &'static Texts,
+    language: Language,
     assets: &'static Assets,
     /// The page to show afterwards.
     to: &'a str,
     user: &'a str,
     /// Why the login failed.
     error: &'a str,
+}
+
+/// The response to a successful login of the Nacos API.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct NacosLogin {
+    access_token: String,
 }
 
 /// Limit for the form of the login page, in bytes.
@@ -63,8 +76,8 @@ pub(super) fn show(console: &Console, request: &Request<Body>) -> Response {
     if console.authorizer.mode() == AuthMode::Off {
         return Redirect::to(inside(to)).into_response();
     }
-    let text = Texts::for_browser(request.headers());
-    render_login(StatusCode::OK, &LoginPage { text, assets: Assets::get(), to: inside(to), user: "", error: "" })
+    let language = language_of(request.headers());
+    render_login(StatusCode::OK, &LoginPage { language, assets: Assets::get(), to: inside(to), user: "", error: "" })
 }
 
 /// `POST /console/login`: asks the API for a token, stores the token in the session cookie, and redirects to the wanted
@@ -74,12 +87,12 @@ pub(super) async fn log_in(console: Arc<Console>, request: Request<Body>) -> Res
     let Ok(form) = to_bytes(body, FORM_BYTES).await else { return StatusCode::PAYLOAD_TOO_LARGE.into_response() };
     let [username, password, to] = ["username", "password", "to"]
         .map(|field| form_urlencoded::parse(&form).find(|(name, _)| name == field).unwrap_or_default().1.into_owned());
-    let text = Texts::for_browser(&headers);
+    let language = language_of(&headers);
     let again = |status, error: &str| {
-        render_login(status, &LoginPage { text, assets: Assets::get(), to: inside(&to), user: &username, error })
+        render_login(status, &LoginPage { language, assets: Assets::get(), to: inside(&to), user: &username, error })
     };
     if !is_from_own_page(&uri, &headers) {
-        return again(StatusCode::FORBIDDEN, text.other_site);
+        return again(StatusCode::FORBIDDEN, &language.t("other-site"));
     }
     let form = url("", [("username", username.as_str()), ("password", &password)]);
     let request =
@@ -89,16 +102,15 @@ pub(super) async fn log_in(console: Arc<Console>, request: Request<Body>) -> Res
     request.extensions_mut().insert(ClientAddress(ClientAddress::of(&extensions)));
     request.headers_mut().extend(headers.get(header::USER_AGENT).map(|agent| (header::USER_AGENT, agent.clone())));
     let (status, body) = console.call(request).await;
-    let login: Value = serde_json::from_slice(&body.unwrap_or_default()).unwrap_or_default();
-    match login["accessToken"].as_str() {
-        Some(token) if status.is_success() => {
+    match &serde_json::from_slice(&body.unwrap_or_default()) {
+        Ok(NacosLogin { access_token: token }) if status.is_success() => {
             let cookie = session_cookie(token, LIFETIME, &headers);
             let user = console.authorizer.authenticate_token(Credentials::Token(token), ClientAddress::of(&extensions));
             let to = if inside(&to) == ROOT { first_page(&user) } else { inside(&to) };
             ([(header::SET_COOKIE, cookie)], Redirect::to(to)).into_response()
         }
-        _ if status.is_server_error() => again(status, text.login_unavailable),
-        _ => again(StatusCode::FORBIDDEN, text.login_failed),
+        _ if status.is_server_error() => again(status, &language.t("login-unavailable")),
+        _ => again(StatusCode::FORBIDDEN, &language.t("login-failed")),
     }
 }
 
@@ -113,9 +125,10 @@ pub(super) async fn log_out(console: Arc<Console>, request: Request<Body>) -> Re
     let request = request.header("accesstoken", session_token(&headers).unwrap_or_default()).body(Body::empty());
     let (status, _) = console.call(request.expect("the token comes from a header")).await;
     let cookie = [(header::SET_COOKIE, session_cookie("", 0, &headers))];
-    let text = Texts::for_browser(&headers);
+    let language = language_of(&headers);
     if status.is_server_error() {
-        let page = LoginPage { text, assets: Assets::get(), to: ROOT, user: "", error: text.logout_failed };
+        let error = language.t("logout-failed");
+        let page = LoginPage { language, assets: Assets::get(), to: ROOT, user: "", error: &error };
         return (cookie, render_login(status, &page)).into_response();
     }
     (cookie, Redirect::to("/console/login")).into_response()

@@ -1,13 +1,22 @@
 //! The migration, linked sites, and Kubernetes.
 
 use askama::Template;
-use roster_model::{Millis, Origin};
+use roster_bridge::blocker::{Blocker, OriginStep};
+use roster_model::Origin;
 use roster_ops::origins::{OriginState, OriginStatus};
 
 use crate::{
-    frame::{Frame, Section, duration, grouped},
+    frame::{Frame, Section},
+    links,
     visit::{PageResult, Visit},
+    widgets::{Badge, Label, Texts},
 };
+
+/// One of the steps of a migration.
+struct MigrationStage {
+    name: Label,
+    is_done: bool,
+}
 
 #[derive(Template)]
 #[template(path = "origins.html")]
@@ -17,23 +26,46 @@ struct OriginsPage<'a> {
 }
 
 impl OriginsPage<'_> {
-    /// The state of an origin in a word (copying, up to date or stale), and the CSS class of its color.
-    fn state(&self, origin: &OriginStatus) -> (&'static str, &'static str) {
+    fn state(&self, origin: &OriginStatus) -> Badge {
         match origin.state {
-            OriginState::Copying => (self.frame.text.copying, "weak"),
-            OriginState::Following => (self.frame.text.following, "good"),
-            OriginState::Stale => (self.frame.text.stale, "bad"),
+            OriginState::Copying => Badge::weak(self.frame.t("copying")),
+            OriginState::Following => Badge::good(self.frame.t("following")),
+            OriginState::Stale => Badge::bad(self.frame.t("stale")),
         }
     }
 
-    /// Formats a duration in the language of the page. Empty for None.
-    fn span(&self, millis: &Option<Millis>) -> String {
-        millis.map(|millis| duration(self.frame.text, millis)).unwrap_or_default()
+    fn has_migration(&self) -> bool {
+        self.all.iter().any(|origin| origin.name == Origin::NACOS)
+    }
+
+    /// The steps of a migration in the order of the guide, and which of them are done.
+    fn stages(&self, nacos: &OriginStatus) -> [MigrationStage; 4] {
+        let is_copied = nacos.state != OriginState::Copying;
+        let have_moved = is_copied && nacos.client_count == Some(0) && nacos.imported + nacos.held == 0;
+        [
+            MigrationStage { name: self.frame.t("step-copy"), is_done: is_copied },
+            MigrationStage { name: self.frame.t("step-move"), is_done: have_moved },
+            MigrationStage { name: self.frame.t("step-switch"), is_done: nacos.configs_switched },
+            MigrationStage { name: self.frame.t("step-finish"), is_done: false },
+        ]
+    }
+
+    /// The steps that a blocker refuses, as their buttons are called.
+    fn blocked_steps(&self, origin: &OriginStatus, blocker: &Blocker) -> Vec<Label> {
+        let name = |step: &OriginStep| match step {
+            OriginStep::SwitchConfig if origin.configs_switched => self.frame.t("switch-back"),
+            OriginStep::SwitchConfig => self.frame.t("switch-configs"),
+            OriginStep::Finish => self.frame.t("finish"),
+            OriginStep::Abort => self.frame.t("abort"),
+            OriginStep::Unlink => self.frame.t("unlink"),
+        };
+        blocker.steps.iter().map(name).collect()
     }
 }
 
 /// `GET /console/origins`: the status of the migration, of linked sites, and of Kubernetes.
 pub(super) async fn show(visit: &Visit) -> PageResult {
-    let all = visit.ask("/roster/v1/origins", [("clients", "true")]).await?;
-    Ok(OriginsPage { frame: visit.frame(Section::Origins, visit.text.origins), all }.render()?)
+    let mut all: Vec<OriginStatus> = visit.ask("/roster/v1/origins", [("clients", "true")]).await?;
+    all.sort_by_key(|origin| origin.name != Origin::NACOS);
+    Ok(OriginsPage { frame: visit.frame(Section::Origins, visit.t("origins")), all }.render()?)
 }

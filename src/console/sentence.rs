@@ -2,9 +2,7 @@
 
 use std::time::UNIX_EPOCH;
 
-use roster_model::Millis;
-
-use crate::frame::moment;
+use roster_model::{Millis, moment};
 
 /// A part of a sentence.
 #[derive(Debug, PartialEq, Eq)]

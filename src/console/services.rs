@@ -3,121 +3,62 @@
 use std::net::{IpAddr, SocketAddr};
 
 use askama::Template;
-use roster_model::Address;
-use serde::Deserialize;
+use roster_model::{Action, Language, ResourceKind};
+use roster_schema::{ClientSearchResult, ConfigVersion, FoundService, ServiceSearchResult, ServiceTotals};
 
 use crate::{
-    clients::ClientListView,
-    configs::ConfigVersionRow,
-    frame::{Frame, Section, grouped, service_url, url},
-    history::address_url,
-    namespaces::{NamespaceRow, all_namespaces},
-    service::ServiceNames,
-    texts::Texts,
+    frame::{Frame, Section},
+    links::{self, url},
     visit::{PageResult, Visit},
+    widgets::{Badge, KeyFigure, Texts},
 };
 
 /// The most configs that a search shows.
 const CONFIGS: &str = "50";
 
-/// A page of the services that were found, as the API returns it.
-#[derive(Deserialize)]
-pub(super) struct SearchResultView {
-    pub(super) services: Vec<ServiceRow>,
-    /// Where the next page begins.
-    pub(super) next: Option<String>,
-    /// Only for users who may list all of them.
-    pub(super) totals: Option<ServiceTotalsView>,
+/// Whether the searched namespaces have no service at all, as opposed to no match. Pages then explain how to register
+/// the first instance. False if the visitor may not see the totals.
+pub(super) fn has_no_service(found: &ServiceSearchResult) -> bool {
+    found.totals.is_some_and(|totals| totals.services == 0) && found.services.is_empty()
 }
 
-/// Numbers of all services in the namespace.
-#[derive(Deserialize)]
-pub(super) struct ServiceTotalsView {
-    services: usize,
-    failing: usize,
-    instances: usize,
-    healthy: usize,
+/// The key figures of a namespace, or of all for `*`. Each links to the services that it counts. Empty if the visitor
+/// may not see the totals.
+pub(super) fn key_figures(visit: &Visit, namespace: &str, found: &ServiceSearchResult) -> Vec<KeyFigure> {
+    let Some(ServiceTotals { services, failing, instances, healthy }) = found.totals else { return Vec::new() };
+    let all = links::in_namespace("/console/services", namespace);
+    vec![
+        KeyFigure::new(visit.t("services"), services, &all),
+        KeyFigure::of_failures(visit.t("only-failing"), failing, format!("{all}&failing=true")),
+        KeyFigure::new(visit.t("instances"), instances, &all),
+        KeyFigure::of_failures(visit.t("unhealthy"), instances - healthy, format!("{all}&unhealthy=true")),
+    ]
 }
 
-impl SearchResultView {
-    /// Whether the searched namespaces have no service at all, as opposed to no match. Pages then explain how to
-    /// register the first instance. False if the visitor may not see the totals.
-    pub(super) fn is_empty(&self) -> bool {
-        self.totals.as_ref().is_some_and(|totals| totals.services == 0) && self.services.is_empty()
-    }
-}
-
-impl ServiceTotalsView {
-    /// The counters of services and instances: the label, the formatted number, and the query parameter that filters
-    /// the list of services to match.
-    pub(super) fn rows(&self, text: &Texts) -> [(&'static str, String, &'static str); 4] {
-        [
-            (text.services, grouped(self.services), ""),
-            (text.only_failing, grouped(self.failing), "&failing=true"),
-            (text.instances, grouped(self.instances), ""),
-            (text.unhealthy, grouped(self.instances - self.healthy), "&unhealthy=true"),
-        ]
-    }
-}
-
-#[derive(Deserialize)]
-pub(super) struct ServiceRow {
-    pub(super) namespace: String,
-    pub(super) group: String,
-    pub(super) name: String,
-    pub(super) instances: usize,
-    pub(super) healthy: usize,
-    callable: usize,
-    lost: usize,
-    vanished: bool,
-    #[serde(default)]
-    unhealthy: Vec<Address>,
-    matching: Option<String>,
-}
-
-impl ServiceRow {
-    /// The URL of the service's page.
-    pub(super) fn href(&self) -> String {
-        service_url(&self.namespace, &self.group, &self.name)
-    }
-
-    /// The state of the service in a word, and the CSS class of its color. A service that has vanished without losing
-    /// instances is shown as vanished, not as a failure.
-    pub(super) fn state(&self, text: &Texts) -> (&'static str, &'static str) {
-        if self.vanished && self.lost == 0 {
-            (text.vanished, "idle")
-        } else {
-            state(text, [self.instances, self.healthy, self.callable], self.lost > 0)
-        }
-    }
-
-    /// The address of each unhealthy instance, and the URL of its history. Empty unless the search asked for unhealthy
-    /// instances.
-    pub(super) fn unhealthy(&self) -> impl Iterator<Item = (String, String)> {
-        let names = ServiceNames { namespace: &self.namespace, group: &self.group, service: &self.name };
-        self.unhealthy.iter().map(move |one| (one.host_port(), names.history_of(&one.ip, one.port)))
-    }
-
-    /// The text that matched the search, such as an address. None if the name of the service shows the match already.
-    pub(super) fn found(&self) -> Option<&str> {
-        self.matching.as_deref().filter(|found| !self.name.to_lowercase().contains(found))
-    }
-}
-
-/// The state of a service in a word, and the class of its color.
-pub(super) fn state(
-    text: &Texts,
-    [instances, healthy, callable]: [usize; 3],
-    has_loss: bool,
-) -> (&'static str, &'static str) {
+/// The state of a service.
+pub(super) fn service_state(language: Language, [instances, healthy, callable]: [usize; 3], has_loss: bool) -> Badge {
     match callable {
-        _ if instances == 0 && has_loss => (text.all_lost, "bad"),
-        _ if instances == 0 => (text.no_instances, "idle"),
-        0 => (text.none_callable, "bad"),
-        _ if has_loss => (text.some_lost, "weak"),
-        _ if healthy < instances => (text.some_healthy, "weak"),
-        _ => (text.all_healthy, "good"),
+        _ if instances == 0 && has_loss => Badge::bad(language.t("all-lost")),
+        _ if instances == 0 => Badge::idle(language.t("no-instances")),
+        0 => Badge::bad(language.t("only-failing")),
+        _ if has_loss => Badge::weak(language.t("some-lost")),
+        _ if healthy < instances => Badge::weak(language.t("some-healthy")),
+        _ => Badge::good(language.t("healthy")),
     }
+}
+
+/// The state of a service in a list. One that has vanished without losing instances is no failure.
+pub(super) fn found_state(frame: &Frame<'_>, found: &FoundService) -> Badge {
+    if found.vanished && found.lost == 0 {
+        Badge::idle(frame.t("vanished"))
+    } else {
+        service_state(frame.language, [found.instances, found.healthy, found.callable], found.lost > 0)
+    }
+}
+
+/// The text that matched the search, such as an address. None if the name of the service shows the match already.
+pub(super) fn matched_text(found: &FoundService) -> Option<&str> {
+    found.matching.as_deref().filter(|text| !found.service.name.to_lowercase().contains(text))
 }
 
 /// The IP address, if the whole search text is an IP address or `ip:port`.
@@ -130,18 +71,20 @@ fn ip_in(words: &str) -> Option<String> {
 #[template(path = "services.html")]
 struct ServicesPage<'a> {
     frame: Frame<'a>,
-    namespaces: Vec<NamespaceRow>,
+    /// The searched namespace, or `*`.
     namespace: &'a str,
     words: &'a str,
     failing: bool,
     unhealthy: bool,
-    /// Whether the visitor can register the first instance.
+    may_register: bool,
+    /// Whether there is no service at all, and the visitor does not search.
     is_empty: bool,
+    figures: Vec<KeyFigure>,
     /// Configs that match the words.
-    configs: Vec<ConfigVersionRow>,
-    found: SearchResultView,
+    configs: Vec<ConfigVersion>,
+    found: ServiceSearchResult,
     /// Clients that match the words.
-    clients: Option<ClientListView>,
+    clients: Option<ClientSearchResult>,
     /// The page of the address that somebody searches for.
     address: Option<String>,
     first: Option<String>,
@@ -163,7 +106,7 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
         if words.is_empty() || !after.is_empty() {
             Ok(None)
         } else {
-            visit.ask::<ClientListView>("/roster/v1/clients", [("text", words)]).await.map(Some)
+            visit.ask::<ClientSearchResult>("/roster/v1/clients", [("text", words)]).await.map(Some)
         }
     };
     let configs = async {
@@ -173,25 +116,25 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
             visit.ask("/roster/v1/configs", [("namespace", namespace), ("words", words), ("limit", CONFIGS)]).await
         }
     };
-    let found = visit.ask::<SearchResultView>("/roster/v1/services/search", asked);
-    let (found, clients, configs, namespaces) = tokio::join!(found, clients, configs, all_namespaces(visit));
+    let found = visit.ask::<ServiceSearchResult>("/roster/v1/services/search", asked);
+    let (found, clients, configs) = tokio::join!(found, clients, configs);
     let found = found?;
     let page = |after: &str| url("/console/services", query.into_iter().chain([("after", after)]));
+    let frame = visit.frame(Section::Services, if words.is_empty() { visit.t("services") } else { visit.t("search") });
     let page = ServicesPage {
-        frame: visit.frame(Section::Services, visit.text.services),
-        namespaces: namespaces?,
+        may_register: visit.principal.may_some(Action::Write, ResourceKind::Services, Some(frame.namespace)),
+        frame,
         namespace,
         words,
         failing: !failing.is_empty(),
         unhealthy: !unhealthy.is_empty(),
-        is_empty: found.is_empty()
-            && words.is_empty()
-            && visit.may_change(if namespace == "*" { &visit.home } else { namespace }, "", "orders"),
+        is_empty: has_no_service(&found) && words.is_empty(),
+        figures: key_figures(visit, namespace, &found),
         configs: configs?,
         first: (!after.is_empty()).then(|| page("")),
         next: found.next.as_deref().map(page),
         clients: clients?.filter(|found| !found.clients.is_empty()),
-        address: ip_in(words).map(|ip| address_url(&ip)),
+        address: ip_in(words).map(|ip| links::host(&ip)),
         found,
     };
     Ok(page.render()?)

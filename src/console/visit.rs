@@ -4,50 +4,53 @@ use std::sync::Arc;
 
 use askama::Template;
 use axum::{
-    body::Body,
-    http::{HeaderMap, HeaderName, HeaderValue, Request, StatusCode, Uri, header, request::Parts},
+    body::{Body, Bytes},
+    http::{Extensions, HeaderMap, HeaderName, HeaderValue, Request, StatusCode, Uri, header, request::Parts},
     response::{Html, IntoResponse, Redirect, Response},
 };
 use compact_str::CompactString;
+use parking_lot::Mutex;
 use roster_api::http::{ClientAddress, agent, session_token};
 use roster_auth::{AuthError, AuthMode, Credentials, Principal};
 use roster_engine::acl::OperationId;
-use roster_model::{DEFAULT_NAMESPACE, ResourceKind, ServiceKey};
+use roster_model::{DEFAULT_GROUP, DEFAULT_NAMESPACE, Language, ResourceKind, ServiceKey};
+use roster_schema::{ConfigReference, ErrorCode, ErrorResponse, NamespaceEntry, ServiceName};
 use serde::de::DeserializeOwned;
-use serde_json::Value;
 use thiserror::Error;
 
 use crate::{
     Console, Renderer,
-    frame::{Frame, Section, url},
-    namespaces::all_namespaces,
-    texts::{LANGUAGE_COOKIE, Texts},
-    translation::translate,
+    frame::{Frame, Section},
+    links::url,
+    widgets::Texts,
 };
 
 /// Headers of the browser that the API uses: for its protection against other sites, and for the audit trail.
 const PASSED_ON: [HeaderName; 2] = [header::HOST, header::USER_AGENT];
 
+/// The cookie with the language that the visitor chose.
+const LANGUAGE_COOKIE: &str = "roster-language";
+/// The cookie with the namespace that the visitor chose in the switch.
+const NAMESPACE_COOKIE: &str = "roster-namespace";
+
 /// Why a page cannot be shown.
 #[derive(Debug, Error)]
 pub(super) enum PageError {
     /// The API refused a request.
-    #[error("{message}")]
-    Api {
-        /// The status of its response.
-        status: StatusCode,
-        /// What it says.
-        message: String,
-    },
+    #[error("{}", .0.message)]
+    Api(ErrorResponse),
+    /// The page is only for changes that the visitor may not make.
+    #[error("the visitor may not make this change")]
+    Forbidden,
     /// The page cannot be rendered, or the API has another form than the page expects.
     #[error("this page has an error: {0}")]
     Page(String),
 }
 
 impl PageError {
-    /// Whether the API answered with status 404.
-    pub(super) fn is_not_found(&self) -> bool {
-        matches!(self, Self::Api { status: StatusCode::NOT_FOUND, .. })
+    /// Whether the API refused the request with this code.
+    pub(super) fn is(&self, code: ErrorCode) -> bool {
+        matches!(self, Self::Api(error) if error.reason == code)
     }
 }
 
@@ -63,14 +66,18 @@ pub(super) type PageResult = Result<String, PageError>;
 /// A request for a page by somebody who may use the console.
 pub(super) struct Visit {
     pub(super) console: Arc<Console>,
-    pub(super) text: &'static Texts,
+    pub(super) language: Language,
     /// The name of the user. None if nobody has to log in.
     pub(super) user: Option<CompactString>,
     /// Whether the visitor may do everything.
     pub(super) is_admin: bool,
     pub(super) uri: Uri,
-    /// The namespace of pages that name none: the first one that the visitor may read.
+    /// The namespace of pages that name none.
     pub(super) home: String,
+    /// The namespaces in which the visitor may read something, the default one first. Empty while the node is loading.
+    pub(super) namespaces: Vec<NamespaceEntry>,
+    /// The unread body of a POST, and what the server knows about the connection that it comes from.
+    body: Mutex<Option<(Body, Extensions)>>,
     params: Vec<(String, String)>,
     headers: HeaderMap,
     pub(super) principal: Principal,
@@ -81,18 +88,44 @@ pub(super) fn params(uri: &Uri) -> Vec<(String, String)> {
     form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes()).into_owned().collect()
 }
 
+/// The decoded value of a cookie.
+fn cookie(headers: &HeaderMap, name: &str) -> Option<String> {
+    let lines = headers.get_all(header::COOKIE).into_iter().filter_map(|line| line.to_str().ok());
+    let pairs = lines.flat_map(|line| line.split(';')).flat_map(|pair| form_urlencoded::parse(pair.trim().as_bytes()));
+    pairs.filter(|(key, _)| key == name).map(|(_, value)| value.into_owned()).next()
+}
+
+/// The language for a request: the one that the visitor chose, or else the first known one in `Accept-Language`.
+pub(super) fn language_of(headers: &HeaderMap) -> Language {
+    let accepted = headers.get(header::ACCEPT_LANGUAGE).and_then(|value| value.to_str().ok());
+    Language::accepted(cookie(headers, LANGUAGE_COOKIE).as_deref().or(accepted).unwrap_or_default())
+}
+
+/// If the URL has a choice of the visitor, the parameter `language` or `switch`, returns a redirect that moves it into a
+/// cookie. So the choice stays, and URLs can be shared without it.
+fn remember_choice(uri: &Uri, params: &[(String, String)]) -> Option<Response> {
+    let (name, chosen) = params.iter().rfind(|(name, _)| name == "language" || name == "switch")?;
+    let others = params.iter().filter(|(other, _)| other != name).map(|(name, value)| (name.as_str(), value.as_str()));
+    let cookie = if name == "language" { LANGUAGE_COOKIE } else { NAMESPACE_COOKIE };
+    let chosen: String = form_urlencoded::byte_serialize(chosen.as_bytes()).collect();
+    let cookie = format!("{cookie}={chosen}; Path=/; Max-Age=31536000; SameSite=Lax");
+    Some(([(header::SET_COOKIE, cookie)], Redirect::to(&url(uri.path(), others))).into_response())
+}
+
+impl Texts for Visit {
+    fn language(&self) -> Language {
+        self.language
+    }
+}
+
 impl Visit {
     /// Authenticates the visitor by the session cookie, and chooses the language. `Err` is the response to send instead
-    /// of the page: a redirect to the login, status 503, or a redirect that moves the parameter `language` into a
-    /// cookie.
-    fn new(console: &Arc<Console>, parts: &Parts) -> Result<Self, Box<Response>> {
-        let mut params = params(&parts.uri);
-        if let Some(chosen) = params.extract_if(.., |(name, _)| name == "language").last() {
-            // The cookie remembers it, so the URL can be shared.
-            let target = url(parts.uri.path(), params.iter().map(|(name, value)| (name.as_str(), value.as_str())));
-            let cookie =
-                format!("{LANGUAGE_COOKIE}={}; Path=/; Max-Age=31536000; SameSite=Lax", Texts::of(&chosen.1).code);
-            return Err(([(header::SET_COOKIE, cookie)], Redirect::to(&target)).into_response().into());
+    /// of the page: a redirect to the login, status 503, or a redirect that stores a choice of the
+    /// visitor.
+    fn new(console: &Arc<Console>, parts: Parts, body: Body) -> Result<Self, Box<Response>> {
+        let params = params(&parts.uri);
+        if let Some(redirect) = remember_choice(&parts.uri, &params) {
+            return Err(redirect.into());
         }
         let token = session_token(&parts.headers);
         let login = token.map_or(Credentials::None, Credentials::Token);
@@ -117,15 +150,17 @@ impl Visit {
         if let Some(token) = token.and_then(|token| token.parse().ok()) {
             headers.insert("accesstoken", token);
         }
-        let text = Texts::for_browser(&parts.headers);
-        headers.insert(header::ACCEPT_LANGUAGE, HeaderValue::from_static(text.code));
+        let language = language_of(&parts.headers);
+        headers.insert(header::ACCEPT_LANGUAGE, HeaderValue::from_static(language.code()));
         Ok(Self {
-            text,
+            language,
             console: console.clone(),
             user: principal.user(),
             is_admin: principal.is_admin(),
-            uri: parts.uri.clone(),
-            home: DEFAULT_NAMESPACE.to_owned(),
+            home: cookie(&parts.headers, NAMESPACE_COOKIE).unwrap_or_default(),
+            uri: parts.uri,
+            namespaces: Vec::new(),
+            body: Mutex::new(Some((body, parts.extensions))),
             params,
             headers,
             principal,
@@ -153,23 +188,43 @@ impl Visit {
         host.or(self.uri.authority().map(|authority| authority.as_str())).unwrap_or_default()
     }
 
-    /// Whether the visitor may change the instances of a service. Pages have no buttons that the API would refuse.
-    pub(super) fn may_change(&self, namespace: &str, group: &str, service: &str) -> bool {
-        let service = ServiceKey::new(namespace, group, service);
+    /// The service that the URL names. The defaults are the visitor's home namespace and the default group.
+    pub(super) fn service(&self) -> ServiceName {
+        ServiceName {
+            namespace: self.namespace().into(),
+            group: self.group().into(),
+            name: self.param("service").into(),
+        }
+    }
+
+    /// The config that the URL names, with the same defaults.
+    pub(super) fn config(&self) -> ConfigReference {
+        ConfigReference {
+            namespace: self.namespace().into(),
+            group: self.group().into(),
+            data_id: self.param("dataId").into(),
+        }
+    }
+
+    fn group(&self) -> &str {
+        Some(self.param("group")).filter(|group| !group.is_empty()).unwrap_or(DEFAULT_GROUP)
+    }
+
+    /// Whether the visitor may change a service and its instances. Pages have no buttons that the API would refuse.
+    pub(super) fn may_change(&self, service: &ServiceName) -> bool {
+        let service = ServiceKey::new(&service.namespace, &service.group, &service.name);
         service.is_ok_and(|service| self.principal.filter(OperationId::OverrideInstance, service).is_some())
     }
 
-    /// Sets `home`, the namespace for URLs that name none. It stays the default namespace if the visitor may read
-    /// services there. Otherwise it is the first one in which the visitor may read services, or else configs.
-    async fn find_home(&mut self) {
-        if self.principal.reads_some(ResourceKind::Services, Some(DEFAULT_NAMESPACE)) {
-            return;
-        }
-        // A page that needs the namespaces asks again, and shows the error.
-        let all = all_namespaces(self).await.unwrap_or_default();
-        let with_services = all.iter().find(|one| self.principal.reads_some(ResourceKind::Services, Some(&one.id)));
-        if let Some(first) = with_services.or(all.first()) {
-            self.home.clone_from(&first.id);
+    /// Reads the visitor's namespaces, and checks `home`. It stays the one that the visitor chose, if that is among
+    /// them. Otherwise it is the first one in which the visitor may read services, or else configs.
+    async fn load_namespaces(&mut self) {
+        // A node that is loading has no list, but can still show its cluster.
+        self.namespaces = self.ask("/roster/v1/namespaces", []).await.unwrap_or_default();
+        let mut ids = self.namespaces.iter().map(|one| one.id.as_str());
+        if !ids.clone().any(|id| id == self.home) {
+            let with_services = ids.clone().find(|id| self.principal.reads_some(ResourceKind::Services, Some(id)));
+            self.home = with_services.or(ids.next()).unwrap_or(DEFAULT_NAMESPACE).to_owned();
         }
     }
 
@@ -184,44 +239,49 @@ impl Visit {
         path: &str,
         query: impl IntoIterator<Item = (&'a str, &'a str)>,
     ) -> Result<T, PageError> {
-        T::deserialize(&self.get(url(path, query)).await?).map_err(|error| broken(path, &error))
+        let request = Request::get(url(path, query)).extension(ClientAddress(self.principal.address()));
+        let body = self.send(request.body(Body::empty()).map_err(|error| broken(path, &error))?).await?;
+        serde_json::from_slice(&body).map_err(|error| broken(path, &error))
     }
 
-    /// Calls the API like [`Visit::ask`], but returns `None` for status 404, by which operations report that the flight
-    /// recorder is off.
-    pub(super) async fn ask_if_recorded<'a, T: DeserializeOwned>(
+    /// Calls the API like [`Visit::ask`], but returns `None` if it refuses with the code `absent`. That is no error for
+    /// the page, which only leaves out a part.
+    pub(super) async fn ask_unless<'a, T: DeserializeOwned>(
         &self,
+        absent: ErrorCode,
         path: &str,
         query: impl IntoIterator<Item = (&'a str, &'a str)>,
     ) -> Result<Option<T>, PageError> {
         match self.ask(path, query).await {
-            Err(error) if error.is_not_found() => Ok(None),
+            Err(error) if error.is(absent) => Ok(None),
             answer => answer.map(Some),
         }
     }
 
-    /// Sends a GET request to the Nacos API with the visitor's permissions, and parses the member `data` of the
-    /// response, in which that API wraps its results.
-    pub(super) async fn ask_nacos<'a, T: DeserializeOwned>(
-        &self,
-        path: &str,
-        query: impl IntoIterator<Item = (&'a str, &'a str)>,
-    ) -> Result<T, PageError> {
-        T::deserialize(&self.get(url(path, query)).await?["data"]).map_err(|error| broken(path, &error))
+    /// Posts the body of the visitor's request to the API, and parses the response. The API reads the body from the
+    /// connection, so its limits for size and memory apply.
+    pub(super) async fn forward<T: DeserializeOwned>(&self, path: &str) -> Result<T, PageError> {
+        let (body, extensions) = self.body.lock().take().unwrap_or_default();
+        let mut request = Request::post(path).body(body).map_err(|error| broken(path, &error))?;
+        *request.extensions_mut() = extensions;
+        serde_json::from_slice(&self.send(request).await?).map_err(|error| broken(path, &error))
     }
 
-    /// Sends a GET request to the API in this process, as the visitor. A status other than 2xx becomes
-    /// `PageError::Api`. Returns a `Value`, so that the JSON parser is not compiled again for each type of response.
-    async fn get(&self, url: String) -> Result<Value, PageError> {
-        let mut request = Request::get(&url).body(Body::empty()).map_err(|error| broken(&url, &error))?;
+    /// Sends a request to the API in this process, as the visitor, and returns the body of the response. A status other
+    /// than 2xx becomes `PageError::Api`.
+    async fn send(&self, mut request: Request<Body>) -> Result<Bytes, PageError> {
         *request.headers_mut() = self.headers.clone();
-        request.extensions_mut().insert(ClientAddress(self.principal.address()));
         let (status, body) = self.console.call(request).await;
-        let body = body.map_err(|error| broken(&url, &error))?;
-        if !status.is_success() {
-            return Err(PageError::Api { status, message: message(&body) });
+        let body = body.map_err(|error| PageError::Page(error.to_string()))?;
+        if status.is_success() {
+            return Ok(body);
         }
-        serde_json::from_slice(&body).map_err(|error| broken(&url, &error))
+        let plain =
+            |_| ErrorResponse { message: String::from_utf8_lossy(&body).into_owned(), ..ErrorResponse::default() };
+        Err(PageError::Api(ErrorResponse {
+            code: status.as_u16(),
+            ..serde_json::from_slice(&body).unwrap_or_else(plain)
+        }))
     }
 }
 
@@ -231,42 +291,48 @@ fn broken(path: &str, error: &dyn std::fmt::Display) -> PageError {
     PageError::Page(format!("{path}: {error}"))
 }
 
-/// The message in an error of the API. The Nacos API has it in `data`, and some operations answer plain text.
-fn message(body: &[u8]) -> String {
-    let error: Value = serde_json::from_slice(body).unwrap_or_default();
-    let message = error["data"].as_str().or(error["message"].as_str());
-    message.map_or_else(|| String::from_utf8_lossy(body).into_owned(), str::to_owned)
-}
-
 #[derive(Template)]
 #[template(path = "error.html")]
 struct ErrorPage<'a> {
     frame: Frame<'a>,
-    message: &'a str,
+    message: String,
 }
 
-/// Answers a request for a page: authenticates the visitor, calls `render`, and turns its error into a translated error
-/// page.
+/// Answers a request for a page: authenticates the visitor, calls `render`, and turns its error into an error page.
 pub(super) async fn serve(console: Arc<Console>, request: Request<Body>, render: Renderer) -> Response {
-    let mut visit = match Visit::new(&console, &request.into_parts().0) {
+    let (parts, body) = request.into_parts();
+    let mut visit = match Visit::new(&console, parts, body) {
         Ok(visit) => visit,
         Err(response) => return *response,
     };
-    visit.find_home().await;
-    let error = match render(&visit).await {
+    visit.load_namespaces().await;
+    let (status, message) = match render(&visit).await {
         Ok(page) => return (axum::Extension(visit.principal.party()), Html(page)).into_response(),
-        Err(error) => error,
+        Err(PageError::Api(error)) => (StatusCode::from_u16(error.code).unwrap_or_default(), error.message),
+        Err(PageError::Forbidden) => (StatusCode::FORBIDDEN, visit.t("read-only-user").into_owned()),
+        Err(error @ PageError::Page(_)) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
     };
-    let (status, title) = match error {
-        PageError::Api { status: StatusCode::FORBIDDEN, .. } => (StatusCode::FORBIDDEN, visit.text.no_permission),
-        PageError::Api { status: StatusCode::NOT_FOUND, .. } => (StatusCode::NOT_FOUND, visit.text.not_found),
-        PageError::Api { status, .. } => (status, visit.text.failed),
-        PageError::Page(_) => (StatusCode::INTERNAL_SERVER_ERROR, visit.text.failed),
+    let title = match status {
+        StatusCode::FORBIDDEN => visit.t("no-permission"),
+        StatusCode::NOT_FOUND => visit.t("not-found"),
+        _ => visit.t("failed"),
     };
-    let shown = ErrorPage {
-        frame: visit.frame(Section::None, title),
-        message: &translate(visit.text, status, &error.to_string()),
-    }
-    .render();
+    let shown = ErrorPage { frame: visit.frame(Section::None, title), message }.render();
     (status, Html(shown.unwrap_or_else(|error| error.to_string()))).into_response()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_choice_of_the_visitor_counts_more_than_the_browser() {
+        let code = |pairs: &[(header::HeaderName, &'static str)]| {
+            let headers = pairs.iter().map(|(name, value)| (name.clone(), value.parse().expect("text"))).collect();
+            language_of(&headers).code()
+        };
+        assert_eq!(code(&[]), "en");
+        assert_eq!(code(&[(header::ACCEPT_LANGUAGE, "zh-CN,en;q=0.5")]), "zh");
+        assert_eq!(code(&[(header::ACCEPT_LANGUAGE, "zh"), (header::COOKIE, "a=b; roster-language=en")]), "en");
+    }
 }

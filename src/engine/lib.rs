@@ -32,3 +32,5 @@ pub mod registry;
 pub mod state_machine;
 pub mod task;
 pub mod timeline;
+
+roster_model::catalog!("engine");

@@ -73,7 +73,7 @@ pub use event::{Event, EventKind, InstanceDiff, MemberEvent};
 pub use fingerprint::Fingerprint;
 pub use host_port::{GRPC_OFFSET, HostPort, HostPortError, PEER_OFFSET, numeric_order};
 pub use instance::{HeartBeat, IdGeneratorError, Instance, InstanceError, InstanceId, Published};
-pub use language::Language;
+pub use language::{Catalog, Language};
 pub use metadata::Metadata;
 pub use name::{
     DEFAULT_CLUSTER, DEFAULT_GROUP, DEFAULT_NAMESPACE, ParamError, ParamName, ServiceKey, check_param, check_port,

@@ -75,6 +75,11 @@ impl Metadata {
         std::iter::from_fn(move || read(&mut rest).zip(read(&mut rest)))
     }
 
+    /// A copy of the entries, for a response.
+    pub fn to_map(&self) -> std::collections::BTreeMap<CompactString, CompactString> {
+        self.iter().map(|(key, value)| (key.into(), value.into())).collect()
+    }
+
     /// A copy with the pairs of `over` added. They replace pairs with the same key.
     pub fn merged(&self, over: &Self) -> Self {
         Self::from_pairs(self.iter().chain(over.iter()).collect())

@@ -1,14 +1,39 @@
 //! Reads the audit trails of all nodes. Each node has the changes that were requested from it.
 
+use compact_str::CompactString;
 use roster_auth::audit::{AuditEntry, AuditFilter};
 use roster_wire::proto::operator::{AuditAnswer, AuditRequest};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 
 use crate::{Gathered, Ops, OpsError};
+
+/// Entries from the audit trails of all nodes.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct AuditReport {
+    /// The entries, the newest first.
+    pub changes: Vec<NodeAuditEntry>,
+    /// The nodes that are not down but did not answer, so that their entries are missing.
+    pub silent_nodes: Vec<CompactString>,
+    /// The nodes that are down. Their entries are missing too.
+    pub down_nodes: Vec<CompactString>,
+}
+
+/// An entry in the audit trail of one node.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct NodeAuditEntry {
+    /// The main address of the node that got the request.
+    pub node: CompactString,
+    /// The entry.
+    #[serde(flatten)]
+    pub entry: AuditEntry,
+}
 
 impl Ops {
     /// Returns the newest audit entries of all nodes that match the filter, up to its limit and the newest first. Nodes
     /// that do not respond are named in the result, and are no error.
-    pub async fn audit_trail(&self, filter: AuditFilter) -> Result<Gathered<AuditEntry>, OpsError> {
+    pub async fn audit_trail(&self, filter: AuditFilter) -> Result<AuditReport, OpsError> {
         let AuditFilter { target, user, operation, within, limit } = filter.clone();
         let target = target.into();
         let user = user.into();
@@ -23,10 +48,10 @@ impl Ops {
             },
         );
         let (own, responses) = tokio::join!(self.local_audit_trail(filter.clone()), remote);
-        let mut all = others.merge(own?, responses);
-        all.entries.sort_by_key(|(_, entry)| std::cmp::Reverse(entry.at));
-        all.entries.truncate(filter.limit());
-        Ok(all)
+        let Gathered { mut entries, silent, down } = others.merge(own?, responses);
+        entries.sort_by_key(|(_, entry)| std::cmp::Reverse(entry.at));
+        let changes = entries.into_iter().take(filter.limit()).map(|(node, entry)| NodeAuditEntry { node, entry });
+        Ok(AuditReport { changes: changes.collect(), silent_nodes: silent, down_nodes: down })
     }
 
     /// Reads the entries that match the filter from this node's audit trail on disk.

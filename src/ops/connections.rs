@@ -12,13 +12,13 @@ use std::{
 use compact_str::CompactString;
 use roster_engine::membership::Peer;
 use roster_model::limits::OPERATION_TIMEOUT;
-use roster_runtime::metrics::MachineUsage;
+use roster_runtime::metrics::{MachineUsage, resident_bytes};
+use roster_schema::{NodeReport, RebalanceReport};
 use roster_wire::{
     peer::{MemberState, Phase},
     proto::operator::{ConnectionsAnswer, ConnectionsRequest},
 };
-use serde::{Deserialize, Serialize};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::{Ops, scatter_gather::NodeResponses};
 
@@ -26,6 +26,8 @@ use crate::{Ops, scatter_gather::NodeResponses};
 const FUTILE_ROUNDS: u32 = 3;
 /// The pause between the rounds of `roster cluster rebalance`. Java registers again within 4 s.
 const ROUND: Duration = Duration::from_secs(5);
+/// How long a report waits for the number of instances. The rest of it must still arrive in time.
+const COUNT_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// How eagerly clients are moved.
 #[derive(Clone, Copy)]
@@ -84,40 +86,71 @@ impl RebalanceProgress {
 #[error("{0} does not answer, is not ready, or runs an older release; try again when `roster doctor` finds no problem")]
 pub struct RebalanceError(CompactString);
 
-/// The result of [`Ops::rebalance`].
-#[derive(Debug, Serialize, Deserialize)]
-pub struct RebalanceReport {
-    /// Whether no node has more than 5 % above the average now.
-    pub balanced: bool,
-    /// The gRPC connections by the main address of their node, before the first round.
-    pub before: BTreeMap<CompactString, u64>,
-    /// The same after the last round.
-    pub after: BTreeMap<CompactString, u64>,
-}
-
 impl Ops {
-    /// Returns this node's number of connections, the load of its machine, and whether it can take clients. If the
+    /// Returns this node's number of connections, its load and state, and whether it can take clients. If the
     /// request has `keep`, first asks the clients beyond that number to reconnect elsewhere.
-    pub(super) fn local_connections(&self, request: &ConnectionsRequest) -> ConnectionsAnswer {
+    pub(super) async fn local_connections(self: &Arc<Self>, request: &ConnectionsRequest) -> ConnectionsAnswer {
         if let Some(keep) = request.keep {
             let targets: Vec<_> = request.targets.iter().filter_map(|address| address.rsplit_once(':')).collect();
             self.connections.reset_surplus(usize::try_from(keep).unwrap_or(usize::MAX), &targets);
         }
+        let instances = if request.count_instances { self.listed_instances().await } else { None };
         let MachineUsage { cpu, load, .. } = self.metrics.usage();
-        let can_rebalance = self.cluster().phase == Phase::Serving && self.group.is_recovered();
-        ConnectionsAnswer { count: self.connections.len() as u64, cpu, load, can_rebalance }
+        let cluster = self.cluster();
+        let unreachable = cluster.peers.iter().filter(|peer| peer.state != MemberState::Up);
+        ConnectionsAnswer {
+            count: self.connections.len() as u64,
+            cpu,
+            load,
+            can_rebalance: cluster.phase == Phase::Serving && self.group.is_recovered(),
+            release: Some(env!("CARGO_PKG_VERSION").to_owned()),
+            instances,
+            resident_bytes: resident_bytes(),
+            applied: self.group.status().member.and_then(|member| member.applied),
+            unreachable: unreachable.map(|peer| peer.address.to_string()).collect(),
+        }
+    }
+
+    /// The number of instances in all lists. Unlike the size of the registry, it counts an instance once while both its
+    /// old and its new connection publish it. `None` while the node loads, or still builds its search index.
+    async fn listed_instances(self: &Arc<Self>) -> Option<u64> {
+        let node = self.authorizer.node();
+        let totals = self.with_index(&node, false, |search, _| search.totals(&|_| true));
+        Some(timeout(COUNT_TIMEOUT, totals).await.ok()?.ok()?.instances as u64)
+    }
+
+    /// What each node says about itself, sorted by address. Nodes that are down or do not respond are left out.
+    pub async fn node_reports(self: &Arc<Self>) -> Vec<NodeReport> {
+        let report = |(address, answer)| {
+            let ConnectionsAnswer {
+                count, cpu, load, release, instances, resident_bytes, applied, unreachable, ..
+            } = answer;
+            NodeReport {
+                address,
+                connections: count,
+                cpu,
+                load,
+                release,
+                instances,
+                resident_bytes,
+                applied,
+                unreachable,
+            }
+        };
+        let request = ConnectionsRequest { count_instances: true, ..ConnectionsRequest::default() };
+        self.ask_nodes(request).await.into_iter().map(report).collect()
     }
 
     /// Asks all nodes, including this one, for their number of client connections and their load. The responses are
     /// sorted by address. Nodes that are down or do not respond are left out.
-    pub async fn connection_counts(&self) -> NodeResponses<ConnectionsAnswer> {
+    pub async fn connection_counts(self: &Arc<Self>) -> NodeResponses<ConnectionsAnswer> {
         self.ask_nodes(ConnectionsRequest::default()).await
     }
 
     /// Asks all nodes, including this one, for their connections, and has them move surplus clients if the request has
     /// `keep`. Returns the responses that arrive, sorted by address.
-    async fn ask_nodes(&self, request: ConnectionsRequest) -> NodeResponses<ConnectionsAnswer> {
-        let own = (self.cluster().address.clone(), self.local_connections(&request));
+    async fn ask_nodes(self: &Arc<Self>, request: ConnectionsRequest) -> NodeResponses<ConnectionsAnswer> {
+        let own = (self.cluster().address.clone(), self.local_connections(&request).await);
         let mut nodes = self
             .other_nodes()
             .gather(request, |mut node, request| async move { node.connections(request).await }, Some)
@@ -129,7 +162,7 @@ impl Ops {
 
     /// The number of connections of each node that is not down. Fails if one of these nodes is silent or not ready,
     /// because a moved client might end up there.
-    async fn movable_counts(&self) -> Result<BTreeMap<CompactString, u64>, RebalanceError> {
+    async fn movable_counts(self: &Arc<Self>) -> Result<BTreeMap<CompactString, u64>, RebalanceError> {
         let nodes = self.connection_counts().await;
         let silent = self.other_nodes().silent(&|peer| nodes.iter().any(|(node, _)| node == peer));
         if let Some(node) = silent.into_iter().next() {
@@ -148,7 +181,7 @@ impl Ops {
     /// Runs one round of rebalancing: nodes with too many connections ask clients to reconnect elsewhere. Returns false
     /// without doing so if the nodes are balanced or the last rounds did not help.
     async fn move_surplus(
-        &self,
+        self: &Arc<Self>,
         nodes: &BTreeMap<CompactString, u64>,
         policy: RebalancePolicy,
         progress: &mut RebalanceProgress,
@@ -170,14 +203,14 @@ impl Ops {
             nodes.iter().filter(|(_, count)| hosts.len() == nodes.len() && (**count as f64) < average(&counts));
         let targets = targets.map(|(node, _)| node.to_string()).collect();
         tracing::info!(connections = ?nodes, keep, "rebalancing: asking clients to connect to other nodes");
-        self.ask_nodes(ConnectionsRequest { keep: Some(keep), targets }).await;
+        self.ask_nodes(ConnectionsRequest { keep: Some(keep), targets, count_instances: false }).await;
         true
     }
 
     /// Rebalances in a single round, for the loader API of Nacos. Each node that is more than `factor` (a fraction of
     /// the average) above the average number of connections asks all its surplus clients at once to connect to another
     /// node. Does not wait until the clients have moved. Fails if a node that is not down is silent or not ready.
-    pub async fn balance_connections(&self, factor: f64) -> Result<(), RebalanceError> {
+    pub async fn balance_connections(self: &Arc<Self>, factor: f64) -> Result<(), RebalanceError> {
         let policy = RebalancePolicy { tolerance: factor, min_tolerance: 0.0, step: 1.0 };
         self.move_surplus(&self.movable_counts().await?, policy, &mut RebalanceProgress::default()).await;
         Ok(())
@@ -186,7 +219,7 @@ impl Ops {
     /// Moves clients until the nodes are balanced, or until that stops helping. It takes less than
     /// [`OPERATION_TIMEOUT`]. Fails if a node that is not down is silent or not ready, even after some clients have
     /// moved.
-    pub async fn rebalance(&self) -> Result<RebalanceReport, RebalanceError> {
+    pub async fn rebalance(self: &Arc<Self>) -> Result<RebalanceReport, RebalanceError> {
         let before = self.movable_counts().await?;
         let began = Instant::now();
         let mut after = before.clone();

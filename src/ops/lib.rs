@@ -22,7 +22,7 @@
 //! One node answers for the whole cluster: `scatter_gather.rs` asks the other nodes, and `operator_service.rs` answers
 //! there.
 
-mod audit;
+pub mod audit;
 pub mod clients;
 pub mod configs;
 pub mod connections;
@@ -57,6 +57,8 @@ use roster_runtime::{FairQueue, connection::Connections, metrics::Metrics};
 use thiserror::Error;
 
 use crate::{recorder::FlightRecorder, search::SearchCache, trend::LoadSamples};
+
+roster_model::catalog!("ops");
 
 /// The parts of a running node that operations use.
 pub struct Ops {

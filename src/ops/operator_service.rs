@@ -122,7 +122,7 @@ impl Operator for OperatorService {
         &self,
         request: Request<proto::ConnectionsRequest>,
     ) -> Result<Response<proto::ConnectionsAnswer>, Status> {
-        Ok(Response::new(self.0.local_connections(request.get_ref())))
+        Ok(Response::new(self.0.local_connections(request.get_ref()).await))
     }
 
     /// Finds this node's subscribing clients by address or application, as far as the request's user may read their

@@ -7,35 +7,12 @@ use futures_util::{StreamExt, stream};
 use roster_cluster::raft::GroupError;
 use roster_engine::import::copy::proposal_for;
 use roster_model::{CommittedValue, HostPort, Override};
-use serde::{Deserialize, Serialize};
+use roster_schema::{RestoreAction, RestoredValue};
 
 use crate::{
     Ops,
     configs::batch::{AT_ONCE, BatchError, BatchSender},
 };
-
-/// What a restore does with one value.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum RestoreAction {
-    /// The cluster lacks the value.
-    Create,
-    /// The cluster has another value.
-    Replace,
-    /// The cluster has the same value.
-    Keep,
-}
-
-/// The result for one value.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct RestoredValue {
-    /// Its kind and its name, such as `config DEFAULT_GROUP:orders.yaml`.
-    pub name: String,
-    /// What was done, or would be done.
-    pub action: RestoreAction,
-    /// Why the action has failed.
-    pub error: Option<String>,
-}
 
 /// The sort key for a restore: namespaces, services, instances, and then the rest. Settings of clusters and overrides
 /// need their service, which an instance may create.

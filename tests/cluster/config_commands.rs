@@ -98,7 +98,14 @@ async fn waits_for_listeners_of_other_nodes(cluster: &Cluster, dir: &Path) {
     run("history a.yaml", true, &["first", "tag_blue", "works"]).await;
     let all: serde_json::Value =
         serde_json::from_str(&config(&cluster.nodes[0], dir, "history a.yaml --json").await.1).expect("JSON");
-    expect(&cluster.nodes[0], dir, &format!("compare a.yaml {}", all[2]["revision"]), true, &["- a: 1\n+ a: 2"]).await;
+    expect(
+        &cluster.nodes[0],
+        dir,
+        &format!("compare a.yaml {}", all[2]["revision"]),
+        true,
+        &["@@ -1,1 +1,1 @@\n1   - a: 1\n  1 + a: 2"],
+    )
+    .await;
 }
 
 async fn applies_a_directory(node: &Node, dir: &Path) {
@@ -108,13 +115,13 @@ async fn applies_a_directory(node: &Node, dir: &Path) {
     write("b.json", "{");
     run("apply repo", false, &["nothing was changed", "SHOP/b.json", "line 1"]).await;
     write("b.json", "1");
-    run("diff repo", false, &["create SHOP/a.txt\n+ a"]).await;
+    run("diff repo", false, &["create SHOP/a.txt\n@@ -0,0 +1,1 @@\n  1 + a"]).await;
     run("apply repo", true, &["created SHOP/a.txt", "created SHOP/b.json"]).await;
     run("diff repo", true, &["no differences"]).await;
     node.ok("POST", "/nacos/v1/cs/configs?group=SHOP&dataId=b.json&content=2", "").await;
     fs::remove_file(dir.join("repo/SHOP/a.txt")).expect("removed");
     run("apply repo --prune", false, &["SHOP/b.json is not as"]).await;
-    run("diff repo", false, &["change SHOP/b.json\n- 2\n+ 1"]).await;
+    run("diff repo", false, &["change SHOP/b.json\n@@ -1,1 +1,1 @@\n1   - 2\n  1 + 1"]).await;
     run("apply repo --prune", false, &["SHOP/a.txt is not as"]).await;
     run("diff repo --prune", false, &["remove SHOP/a.txt"]).await;
     run("apply repo --prune", true, &["removed SHOP/a.txt", "changed SHOP/b.json"]).await;

@@ -55,6 +55,11 @@ export class NacosClient {
     return this.call("SubscribeServiceRequest", { serviceName, groupName: "DEFAULT_GROUP", subscribe: true });
   }
 
+  /** Listens to a config, without having its content. */
+  listen(tenant, dataId) {
+    return this.call("ConfigBatchListenRequest", { listen: true, configListenContexts: [{ tenant, group: "DEFAULT_GROUP", dataId, md5: "" }] });
+  }
+
   kill() {
     this.socket.resetAndDestroy();
   }

@@ -2,7 +2,7 @@
 
 import { join } from "node:path";
 import { NacosClient } from "./client.js";
-import { barriers, DESKTOP, logInAs, must, step } from "./steps.js";
+import { accessible, DESKTOP, fillDialog, logInAs, must, openPage, press, step } from "./steps.js";
 import { PASSWORD, RosterNode } from "./node.js";
 
 const CALLERS = ["checkout", "mobile-api", "billing"];
@@ -14,11 +14,6 @@ async function start(node, service, ip, ...callees) {
   await client.register(service, ip, 8080);
   for (const callee of callees) await client.subscribe(callee);
   return client;
-}
-
-async function accessible(page) {
-  const found = await barriers(page);
-  must(found.length === 0, found.join("\n"));
 }
 
 const losses = (page) => page.getByRole("region", { name: "Losses" }).getByRole("listitem");
@@ -112,16 +107,13 @@ async function restrictedUser(admin, page, node) {
   await node.register("reports", "10.0.4.1", 8080, { namespace: "b" });
   await node.ask("POST", "/roster/v1/configs/content", { namespace: "b", dataId: "Reports.yaml", content: "a: 1" });
   await admin.goto(`${node.url}/console/users`);
-  const form = admin.getByRole("region", { name: "Let a team use a namespace" });
-  for (const [label, value] of [["Team (a role)", "team-b"], ["Namespace", "b"], ["Member", "bea"], ["Password, if the member is new", PASSWORD]]) {
-    await form.getByLabel(label, { exact: true }).fill(value);
-  }
-  await form.getByRole("button", { name: "Allow" }).click();
+  await press(admin, "Let a team use a namespace");
+  await fillDialog(admin, { "Team (a role)": "team-b", Namespace: "b", Member: "bea", "Password, if the member is new": PASSWORD }, "Allow");
   await admin.getByRole("rowheader", { name: "bea" }).waitFor();
 
   await logInAs(page, node, "bea", PASSWORD);
   must((await page.getByRole("combobox", { name: "Namespace" }).inputValue()) === "b", "it begins in its namespace");
-  const menu = await page.getByRole("navigation", { name: "Pages" }).getByRole("link").allInnerTexts();
+  const menu = await page.getByRole("navigation", { name: "Pages" }).getByRole("listitem").allInnerTexts();
   must(menu.join() === "Overview,Services,Configurations,Cluster,Namespaces", `the menu: ${menu}`);
   await page.keyboard.press("/");
   await page.keyboard.type("rep");
@@ -130,7 +122,7 @@ async function restrictedUser(admin, page, node) {
   const found = await Promise.all(["reports", "Reports.yaml"].map((name) => page.getByRole("link", { name, exact: true }).getAttribute("href")));
   for (const path of [...found, "/console/", "/console/configs", "/console/cluster", "/console/namespaces"]) {
     must((await page.goto(node.url + path)).ok(), `${path} is refused`);
-    must((await page.locator("main form.request, main .actions").count()) === 0, `${path} has a button that changes something`);
+    must((await page.locator("main form.request, main form[data-review], main [data-open], main button[value]").count()) === 0, `${path} has a button that changes something`);
     must(!(await page.locator("main").innerText()).includes("orders"), `${path} shows another namespace`);
     await accessible(page);
   }
@@ -140,14 +132,7 @@ async function restrictedUser(admin, page, node) {
 }
 
 export async function rehearse(browser, node, pictures) {
-  const errors = [];
-  const open = async () => {
-    const page = await (await browser.newContext({ locale: "en-GB", viewport: DESKTOP })).newPage();
-    page.setDefaultTimeout(10_000);
-    page.on("pageerror", (error) => errors.push(error.stack));
-    return page;
-  };
-  const page = await open();
+  const page = await openPage(browser);
   await step("an empty console shows how to register the first instance", () => firstInstance(page, node));
   const providers = await Promise.all(range(6).map((host) => start(node, "orders", `10.0.1.${host}`, "stock", "payments")));
   await Promise.all(["stock", "payments"].map((service, place) => start(node, service, `10.0.3.${place + 1}`)));
@@ -156,8 +141,7 @@ export async function rehearse(browser, node, pictures) {
   await step("a wrong weight is undone with one click", () => wrongWeight(page, node, pictures));
   await step("a dead host under ten services is one line", () => deadHost(page, node));
   await step("a total outage is the first thing on the overview", () => outage(page, node, providers, pictures));
-  await step("a restricted user sees only what it may use", async () => restrictedUser(page, await open(), node));
-  await step("the scripts have no errors", async () => must(errors.length === 0, errors.join("\n")));
+  await step("a restricted user sees only what it may use", async () => restrictedUser(page, await openPage(browser), node));
 }
 
 /** Prints how long the overview takes on a large node, and on a new one with 1,000 services. They are asked in turn. */
@@ -177,5 +161,5 @@ async function timeOverviews(small, large) {
     }
   }
   const [few, many] = times.map((all) => all.sort((a, b) => a - b)[25]);
-  console.log(`overview, median: ${few.toFixed(1)} ms with 1,000 services, ${many.toFixed(1)} ms with 100,000, ratio ${(many / few).toFixed(2)}`);
+  console.log(`overview, median: ${few.toFixed(1)} ms with 1,000 services, ${many.toFixed(1)} ms with all, ratio ${(many / few).toFixed(2)}`);
 }

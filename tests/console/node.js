@@ -2,6 +2,7 @@
 
 import { spawn } from "node:child_process";
 import { mkdtempSync, rmSync } from "node:fs";
+import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
@@ -9,14 +10,51 @@ import { createInterface } from "node:readline";
 export const PASSWORD = "a long password";
 /** Requests come from a client of Nacos 1, so that it can subscribe with them. */
 const AGENT = "Nacos-Java-Client:v1.4.8";
+const ORDERS = `server:
+  port: 8080
+spring:
+  datasource:
+    url: jdbc:mysql://ledger:3306/orders
+    hikari:
+      maximum-pool-size: 20
+  kafka:
+    bootstrap-servers: [kafka-1:9092, kafka-2:9092]
+# Calls of other services
+payments:
+  timeout: 5s
+  retries: 2
+features:
+  express-checkout: false
+`;
+const CONFIGS = [
+  ["orders.yaml", ORDERS, "Settings of orders"],
+  ["orders.yaml", ORDERS.replace("8080", "8081").replace("checkout: false", "checkout: true"), "Settings of orders"],
+  ["gateway-routes.json", '[{ "id": "orders", "uri": "lb://orders" }]', "Routes of the gateway"],
+  ["logging.properties", "logging.level.root=info\n", "Shared by all applications"],
+];
 const READY = /is ready: (\S+) for HTTP.*:(\d+) for gRPC/;
 
+const isFree = (port) => new Promise((resolve) => {
+  const server = createServer().on("error", () => resolve(false));
+  server.listen(port, "127.0.0.1", () => server.close(() => resolve(true)));
+});
+
+let lastPort = 10_000 + (process.pid % 800) * 20;
+
+/** A main port that is free, together with its ports for gRPC and for other nodes. */
+async function freePort() {
+  for (;;) {
+    const port = (lastPort += 3);
+    if ((await Promise.all([0, 1000, 1001].map((offset) => isFree(port + offset)))).every(Boolean)) return port;
+  }
+}
+
 export class RosterNode {
-  /** Starts a node that needs logins, and waits until it is ready. */
-  static async start(program) {
+  /** Starts a node that needs logins, and waits until it is ready. `settings` replace the free port. */
+  static async start(program, settings = ["--port", "0"]) {
     const data = mkdtempSync(join(tmpdir(), "roster-console-"));
-    const environment = { ...process.env, ROSTER_ADMIN_PASSWORD: PASSWORD, ROSTER_PROBE_TARGETS: "loopback" };
-    const child = spawn(program, ["server", "--port", "0", "--data", data, "--auth", "on"], {
+    const environment = { ...process.env, ROSTER_ADMIN_PASSWORD: PASSWORD, ROSTER_PROBE_TARGETS: "loopback", ROSTER_PEER_SECRET: PASSWORD.repeat(3) };
+    const child = spawn(program, ["server", ...settings, "--data", data, "--auth", "on"], {
       env: environment,
       stdio: ["ignore", "ignore", "pipe"],
     });
@@ -35,6 +73,19 @@ export class RosterNode {
     return node;
   }
 
+  /** Starts three nodes as a cluster. */
+  static async startCluster(program) {
+    const ports = [await freePort(), await freePort(), await freePort()];
+    const peers = ports.map((port) => `127.0.0.1:${port}`);
+    const start = (port, place) => RosterNode.start(program, ["--port", String(port), "--peers", peers.join(), "--advertise", peers[place]]);
+    return Promise.all(ports.map(start));
+  }
+
+  /** Reads JSON from the API. */
+  async get(path, query = {}) {
+    return JSON.parse(await this.ask("GET", `/roster/v1${path}?${new URLSearchParams(query)}`));
+  }
+
   /** Sends a request with the login of the admin. */
   async ask(method, path, body) {
     const login = Buffer.from(`nacos:${PASSWORD}`).toString("base64");
@@ -43,8 +94,8 @@ export class RosterNode {
       const response = await fetch(this.url + path, { method, headers, body: body && JSON.stringify(body) });
       const text = await response.text();
       if (response.ok) return text;
-      // The first admin is created after the start.
-      if (!text.includes("user not found")) throw new Error(`${method} ${path}: ${response.status} ${text}`);
+      // The first admin is created after the start, and a cluster first elects a leader.
+      if (!text.includes("user not found") && response.status !== 503) throw new Error(`${method} ${path}: ${response.status} ${text}`);
     }
   }
 
@@ -85,8 +136,8 @@ export class RosterNode {
   }
 
   /** Fills the node with what the pages show. */
-  async fill() {
-    await this.registerMany(100_000);
+  async fill(services) {
+    await this.registerMany(services);
     for (let host = 5; host <= 9; host++) await this.register("orders", `10.0.0.${host}`, 8080);
     // The node checks persistent instances and pushes to subscribers, so these are on this machine.
     for (const host of [2, 3]) {
@@ -100,8 +151,16 @@ export class RosterNode {
     for (const name of ["ann", "orders-service"]) {
       await this.ask("POST", `/v3/auth/user?${new URLSearchParams({ username: name, password: "a password" })}`);
     }
+    for (const [dataId, content, description] of CONFIGS) await this.ask("POST", "/roster/v1/configs/content", { dataId, content, description });
     await this.ask("POST", "/v3/auth/role?role=shop&username=ann");
     await this.ask("POST", `/v3/auth/permission?${new URLSearchParams({ role: "shop", resource: "public:*:*", action: "rw" })}`);
+    this.revisions = (await this.get("/configs/versions", { dataId: "orders.yaml" })).map(({ revision }) => revision);
+    this.configIds = (await this.get("/configs")).map(({ id }) => id);
+  }
+
+  /** The URL of a page. `path` may be a function of this node, for the ids that `fill` has got. */
+  urlOf(path) {
+    return this.url + (typeof path === "function" ? path(this) : path);
   }
 
   stop() {

@@ -1,51 +1,76 @@
-// Somebody ends a migration on the page Origins, while a linked site does not answer.
+// Somebody starts a migration on the page Origins, follows it and ends it, and links sites.
 
 import { join } from "node:path";
 import { PASSWORD, RosterNode } from "./node.js";
-import { DESKTOP, inspect, logInAs, must, PHONE, step } from "./steps.js";
+import { DESKTOP, fillDialog, inspect, logInAs, must, openPage, PHONE, press, step, TABLET } from "./steps.js";
+
+const ADDRESSES = "Addresses of its servers, with commas";
+const LOGIN = "Login there, as user:password";
 
 export async function migrate(browser, program, pictures) {
   const [node, source] = [await RosterNode.start(program), await RosterNode.start(program)];
-  const page = await (await browser.newContext({ locale: "en-GB", viewport: DESKTOP })).newPage();
-  page.on("dialog", (dialog) => dialog.accept());
-  const remote = { urls: source.url, login: `nacos:${PASSWORD}` };
+  const page = await openPage(browser);
   const section = (name) => page.locator(`section[data-key=${name}]`);
-  const press = async (name, result) => {
-    await page.getByRole("button", { name }).click();
-    await (result ? page.getByText(result).waitFor() : section("nacos").waitFor({ state: "detached" }));
+  const services = (where) => page.getByRole("region", { name: where }).getByRole("link");
+  const confirm = async (name) => {
+    await press(page, name);
+    await press(page, "Confirm");
   };
   const start = async () => {
+    await press(page, "Migrate from Nacos");
     // The source is a Roster, which shows no password hashes. Its users would block the end.
-    await node.ask("POST", "/roster/v1/migration/start", { ...remote, skipUsers: true });
-    await until(node, (nacos) => nacos.state === "following");
+    await page.getByLabel("Leave out users").check();
+    await fillDialog(page, { [ADDRESSES]: source.url, [LOGIN]: `nacos:${PASSWORD}` }, "Start");
+    await section("nacos").getByText("Up to date").waitFor();
   };
+  const owner = (side) => section("nacos").locator(".details div", { hasText: "are changed in" }).getByText(side, { exact: true }).waitFor();
   try {
-    await step("sees a migration and two sites", async () => {
-      await source.register("orders", "127.0.0.5", 8080);
-      await start();
-      await node.ask("POST", "/roster/v1/sites", { site: "west", ...remote });
-      await node.ask("POST", "/roster/v1/sites", { site: "south", urls: "http://127.0.0.1:1", force: true });
+    await step("starts a migration, and sees which applications have moved", async () => {
+      for (const [service, host] of [["orders", 5], ["stock", 6]]) await source.register(service, `127.0.0.${host}`, 8080);
       await logInAs(page, node, "nacos", PASSWORD);
       await page.getByRole("link", { name: "Origins" }).click();
-      for (const name of ["nacos", "west"]) await section(name).getByText("up to date").waitFor();
+      await start();
+      await services("Still in Nacos").nth(1).waitFor();
+      for (const [service, host] of [["stock", 7], ["cart", 8]]) await node.register(service, `127.0.0.${host}`, 8080);
+      await services("Moved to Roster").getByText("cart").waitFor();
+      must((await services("On both sides").allInnerTexts()).join() === "stock", "stock is moving");
+      must((await services("Still in Nacos").allInnerTexts()).join() === "orders", "orders remains");
+      await page.getByRole("row", { name: /instances of Nacos are still listed.*Finish the migration/ }).waitFor();
+      await confirm("Finish the migration");
+      await page.getByRole("status").getByText("finish is not safe now").click();
+    });
+    await step("links a site, and unlinks it", async () => {
+      await press(page, "Link a site");
+      await fillDialog(page, { "Name of the site": "west", [ADDRESSES]: source.url, [LOGIN]: "nacos:<b>wrong</b>" }, "Link");
+      await page.getByRole("dialog").getByText("refuses the login").waitFor();
+      await fillDialog(page, { [LOGIN]: `nacos:${PASSWORD}` }, "Link");
+      await section("west").getByText("Up to date").waitFor();
+      await node.ask("POST", "/roster/v1/sites", { site: "south", urls: "http://127.0.0.1:1", force: true });
       await section("south").locator(".notice").waitFor();
-      await press("Finish the migration", "finish is not safe now");
-      for (const [size, viewport] of Object.entries({ phone: PHONE, desktop: DESKTOP })) {
+      for (const [size, viewport] of Object.entries({ phone: PHONE, tablet: TABLET, desktop: DESKTOP })) {
         await page.setViewportSize(viewport);
         await inspect(page, join(pictures, `migration-${size}.png`), true);
       }
-      must(await page.locator("header nav").evaluate((nav) => nav.scrollWidth <= nav.clientWidth), "the menu is cut off");
+      await section("south").getByRole("button", { name: "Unlink" }).click();
+      await press(page, "Confirm");
+      await section("south").waitFor({ state: "detached" });
+      const { changes } = await node.get("/access/audit", { operation: "linkSite" });
+      must(changes.length > 0 && !JSON.stringify(changes).includes(PASSWORD), "the audit trail has the link, but not its password");
     });
     await step("switches the configs and back, aborts, and finishes", async () => {
-      await press("Change configurations in Roster", "are changed in Roster");
-      await press("Change configurations in Nacos again", "are changed in Nacos");
-      await source.deregister("orders", "127.0.0.5", 8080);
-      await until(node, (nacos) => nacos.imported + nacos.held === 0);
-      await press("Go back to Nacos");
+      await confirm("Change configurations in Roster");
+      await owner("Roster");
+      await confirm("Change configurations in Nacos again");
+      await owner("Nacos");
+      for (const [service, host] of [["orders", 5], ["stock", 6]]) await source.deregister(service, `127.0.0.${host}`, 8080);
+      for (const [service, host] of [["stock", 7], ["cart", 8]]) await node.deregister(service, `127.0.0.${host}`, 8080);
+      await until(node, (nacos) => nacos.imported + nacos.held + nacos.exported === 0);
+      await confirm("Go back to Nacos");
+      await section("nacos").waitFor({ state: "detached" });
       await start();
       await until(node, (nacos) => nacos.clientCount === 0);
-      await page.reload();
-      await press("Finish the migration");
+      await confirm("Finish the migration");
+      await section("nacos").waitFor({ state: "detached" });
     });
   } finally {
     node.stop();

@@ -4,7 +4,8 @@ import { readFileSync } from "node:fs";
 import { createRequire } from "node:module";
 
 const AXE = readFileSync(createRequire(import.meta.url).resolve("axe-core/axe.min.js"), "utf8");
-export const DESKTOP = { width: 1280, height: 800 };
+export const DESKTOP = { width: 1440, height: 900 };
+export const TABLET = { width: 768, height: 1024 };
 export const PHONE = { width: 390, height: 780 };
 
 let [passed, failed] = [0, 0];
@@ -26,27 +27,55 @@ export function must(holds, message) {
 }
 
 /** Barriers on a page for people who see or move differently. */
-export async function barriers(page) {
+async function barriers(page) {
   // The policy of the console allows no other scripts. Playwright runs this one beside the page.
   const found = await page.evaluate(`${AXE}; axe.run(document, { resultTypes: ["violations"] })`);
   return found.violations.map(({ id, nodes }) => `${id}: ${nodes.map((node) => node.html).join("\n    ")}`);
 }
 
+/** Errors of scripts, and whatever the content security policy has blocked, on all pages that `openPage` has opened. */
+export const scriptErrors = [];
+
+/** Opens a page in a browser context of its own. */
+export async function openPage(browser, options = {}) {
+  const page = await (await browser.newContext({ locale: "en-GB", viewport: DESKTOP, ...options })).newPage();
+  page.setDefaultTimeout(20_000);
+  page.on("pageerror", (error) => scriptErrors.push(error.stack));
+  page.on("console", (message) => /Content Security Policy/.test(message.text()) && scriptErrors.push(`${page.url()}: ${message.text().slice(0, 200)}`));
+  return page;
+}
+
+/** Clicks the button with exactly this name. While a dialog is open, only its buttons count. */
+export async function press(page, name) {
+  const dialog = page.locator("dialog[open]").last();
+  await ((await dialog.count()) ? dialog : page).getByRole("button", { name, exact: true }).click();
+}
+
+/** Fills in the fields of the open dialog, by their labels, and sends it with the button `submit`. */
+export async function fillDialog(page, fields, submit) {
+  for (const [label, value] of Object.entries(fields)) await page.getByRole("dialog").getByLabel(label, { exact: true }).fill(value);
+  await press(page, submit);
+}
+
+export async function accessible(page) {
+  const found = await barriers(page);
+  must(found.length === 0, found.join("\n"));
+}
+
 /** Takes a picture of the page, which must fit the screen and have no barriers. */
 export async function inspect(page, path, fullPage = false) {
   await page.screenshot({ path, fullPage });
-  const found = await barriers(page);
-  must(found.length === 0, found.join("\n"));
+  await accessible(page);
   const overflow = await page.evaluate(() => document.documentElement.scrollWidth - innerWidth);
   must(overflow <= 0, `the page is ${overflow} pixels too wide`);
 }
 
 export async function logInAs(page, node, user, password) {
   await page.goto(`${node.url}/console/`);
-  await page.getByLabel("User name").fill(user);
-  await page.getByLabel("Password").fill(password);
-  await page.getByRole("button", { name: "Log in" }).click();
-  await page.getByRole("button", { name: "Log out" }).waitFor();
+  await page.locator("[name=username]").fill(user);
+  await page.locator("[name=password]").fill(password);
+  await page.keyboard.press("Enter");
+  await page.locator("nav.sections").waitFor();
   await page.waitForLoadState();
 }
 

@@ -3,12 +3,25 @@
 import { mkdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { chromium } from "playwright-core";
+import { watchCluster } from "./cluster.js";
+import { workDaily } from "./daily.js";
 import { compareOverviews, rehearse } from "./incidents.js";
 import { PASSWORD, RosterNode } from "./node.js";
 import { migrate } from "./origins.js";
-import { barriers, DESKTOP, finish, inspect, must, PHONE, step } from "./steps.js";
+import { compareSpeed } from "./speed.js";
+import { accessible, DESKTOP, finish, inspect, logInAs, must, openPage, PHONE, scriptErrors, step, TABLET } from "./steps.js";
 
 const [program, executablePath, pictures] = process.argv.slice(2);
+const SERVICES = Number(process.env.SERVICES ?? 100_000);
+/** The pages that exist on a node without any data. */
+const EMPTY_PAGES = ["overview", "services", "search", "history", "configs", "new", "cluster", "origins", "problems", "namespaces", "users", "account", "audit"];
+/** Each size is seen in both schemes and in both languages. */
+const VIEWS = [
+  ["desktop", DESKTOP, "light", "en"],
+  ["desktop", DESKTOP, "dark", "zh"],
+  ["tablet", TABLET, "light", "zh"],
+  ["tablet", TABLET, "dark", "en"],
+];
 const PAGES = {
   overview: "/console/",
   services: "/console/services",
@@ -23,6 +36,12 @@ const PAGES = {
   change: "/console/service/change?service=orders&action=disable&instance=10.0.0.5:8080/DEFAULT&instance=10.0.0.6:8080/DEFAULT",
   configs: "/console/configs",
   config: "/console/config?dataId=orders.yaml",
+  comparison: ({ revisions }) => `/console/config?dataId=orders.yaml&revision=${revisions[1]}&compare=${revisions[0]}`,
+  new: "/console/config",
+  clone: ({ configIds }) => `/console/configs/change?action=clone&ids=${configIds.join("&ids=")}`,
+  remove: ({ configIds }) => `/console/configs/change?action=remove&ids=${configIds.join("&ids=")}`,
+  metadata: "/console/service/change?service=orders&action=metadata&instance=10.0.0.5:8080/DEFAULT",
+  settings: "/console/service/settings?service=ledger",
   cluster: "/console/cluster",
   origins: "/console/origins",
   problems: "/console/problems",
@@ -34,7 +53,7 @@ const PAGES = {
 
 async function logIn(page, node) {
   await page.goto(`${node.url}/console/service?service=orders`);
-  must((await barriers(page)).length === 0, (await barriers(page)).join("\n"));
+  await inspect(page, join(pictures, "login.png"));
   await page.getByLabel("User name").fill("nacos");
   await page.getByLabel("Password").fill("wrong");
   await page.keyboard.press("Enter");
@@ -49,7 +68,7 @@ async function find(page, node) {
   await page.getByRole("link", { name: "Services", exact: true }).click();
   await page.getByRole("link", { name: "Next" }).click();
   await page.getByRole("link", { name: "First page" }).waitFor();
-  await page.getByText("100,0").first().waitFor(); // the number of services
+  await page.getByRole("link", { name: `Services: ${(SERVICES + 3).toLocaleString("en")}` }).waitFor();
   await page.getByRole("searchbox", { name: "Name" }).fill("ord zone=a");
   await page.keyboard.press("Enter");
   await page.getByRole("link", { name: "orders" }).click();
@@ -101,88 +120,23 @@ async function weigh(page) {
   await page.getByRole("row", { name: "10.0.0.5:8080" }).getByRole("cell", { name: "3", exact: true }).waitFor();
 }
 
-async function restore(page, node) {
-  await page.goto(`${node.url}/console/configs`);
-  await page.getByRole("link", { name: "New configuration" }).click();
-  await page.getByRole("textbox", { name: "Name" }).fill("orders.yaml");
-  await page.getByLabel("Format").selectOption("yaml");
-  await page.getByRole("textbox", { name: "Content" }).fill("port: 8080\ntimeout: 5s\nretries: 2\n");
-  await page.getByRole("button", { name: "Save" }).click();
-  await page.getByRole("heading", { name: "orders.yaml" }).waitFor();
-  await page.getByRole("textbox", { name: "Content" }).fill("port: 8080\ntimeout: 50s\nretries: 2\n");
-  await page.getByRole("button", { name: "Save" }).click();
-  await page.getByRole("link", { name: "Compare" }).click();
-  await page.getByText("+ timeout: 50s").waitFor();
-  await page.getByRole("button", { name: "Restore" }).click();
-  await page.waitForURL((url) => !url.searchParams.has("revision"));
-  must((await page.getByRole("textbox", { name: "Content" }).inputValue()).includes("timeout: 5s"), "the old text is back");
-  await editConfig(page);
-}
-
-/** A mistake, a change by somebody else meanwhile, and a gray release. */
-async function editConfig(page) {
-  const content = page.getByRole("textbox", { name: "Content", exact: true });
-  const press = (name) => page.getByRole("button", { name, exact: true }).click();
-  await content.fill("port: 8080\ntimeout: a: b\n");
-  await press("Save");
-  await page.getByText("line 2, column 11").waitFor();
-  await page.evaluate(() => fetch("/nacos/v1/cs/configs?dataId=orders.yaml&type=yaml&content=port:+9090", { method: "POST" }));
-  await content.fill("port: 7070\n");
-  await page.locator("#config").getByLabel("Reason for the change").fill("A free port");
-  await press("Save");
-  await page.getByText("- port: 9090").waitFor();
-  await press("Save");
-  await page.getByRole("cell", { name: "A free port" }).waitFor();
-  for (const [by, clients, end] of [["tag", "blue", "Stop"], ["betaIps", "10.0.0.7", "Promote to all clients"]]) {
-    await page.getByText("Start a gray release").click();
-    await page.getByLabel("Choose clients by").selectOption(by);
-    await page.getByLabel("Addresses or tag").fill(clients);
-    await page.getByLabel("Content for these clients").fill(`port: ${clients}\n`);
-    await press("Start");
-    const release = page.getByRole("heading", { name: clients });
-    await release.waitFor();
-    await press(end);
-    await release.waitFor({ state: "detached" });
-    await page.waitForLoadState();
-    must((await content.inputValue()).includes(clients) === (end !== "Stop"), `${end} has its effect`);
-  }
-  await press("Compare");
-  await page.getByRole("heading", { name: "Changes" }).waitFor();
-  PAGES.comparison = await page.getByRole("link", { name: "Compare" }).first().getAttribute("href");
-}
-
-/** How long the first page takes to appear in a browser that has never seen it, in milliseconds. */
-async function firstPaints(browser, context, node) {
-  const times = [];
-  for (let round = 0; round < 5; round++) {
-    const fresh = await browser.newContext({ storageState: await context.storageState(), viewport: DESKTOP });
-    const page = await fresh.newPage();
-    await page.goto(`${node.url}/console/`);
-    const first = () => new Promise((resolve) => {
-      const seen = (list) => resolve(list.getEntries()[0].startTime);
-      new PerformanceObserver(seen).observe({ type: "paint", buffered: true });
-    });
-    times.push(Math.round(await page.evaluate(first)));
-    await fresh.close();
-  }
-  return times;
-}
-
-/** Takes pictures of all pages, and looks for barriers. */
-async function look(browser, state, node, colorScheme, [size, viewport]) {
-  const context = await browser.newContext({ storageState: state, colorScheme, viewport, deviceScaleFactor: 1 });
-  const page = await context.newPage();
-  await node.subscribe("orders");
-  for (const [name, path] of Object.entries(PAGES)) {
-    await step(`${name}, ${colorScheme}, ${size}: no barriers`, async () => {
-      const response = await page.goto(node.url + path);
+/** Takes pictures of some pages in one view, and looks for barriers. `data` says whether the node is `empty` or `full`. */
+async function look(browser, node, data, names, [size, viewport, colorScheme, locale]) {
+  const page = await openPage(browser, { colorScheme, viewport, locale });
+  const view = `${data}-${size}-${colorScheme}-${locale}`;
+  await logInAs(page, node, "nacos", PASSWORD);
+  if (data === "full") await node.subscribe("orders");
+  for (const name of names) {
+    await step(`${name}, ${view}: no barriers`, async () => {
+      const response = await page.goto(node.urlOf(PAGES[name]));
       must(response.ok(), `status ${response.status()}`);
-      await inspect(page, join(pictures, `${name}-${colorScheme}-${size}.png`));
+      if (await page.locator(".editor").count()) await page.locator(".cm-editor").waitFor();
+      await inspect(page, join(pictures, `${name}-${view}.png`));
     });
   }
-  const widths = { desktop: 480, phone: 200 };
-  await sheet(await context.newPage(), Object.keys(PAGES).map((name) => `${name}-${colorScheme}-${size}.png`), widths[size], `all-${colorScheme}-${size}.jpg`);
-  await context.close();
+  const widths = { desktop: 480, tablet: 320, phone: 200 };
+  await sheet(await page.context().newPage(), names.map((name) => `${name}-${view}.png`), widths[size], `all-${view}.jpg`);
+  await page.context().close();
 }
 
 /** Puts pictures beside each other in one small picture. */
@@ -195,51 +149,55 @@ async function sheet(page, names, width, target) {
   await page.screenshot({ path: join(pictures, target), fullPage: true, type: "jpeg", quality: 55 });
 }
 
-async function main() {
-  mkdirSync(pictures, { recursive: true });
-  const [node, small] = [await RosterNode.start(program), await RosterNode.start(program)];
-  // Chromium calls its maker even without background networking, so it may resolve no name.
-  const args = ["--disable-quic", "--disable-background-networking", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"];
-  const browser = await chromium.launch({ executablePath, args });
-  try {
-    await rehearse(browser, small, pictures);
-    await migrate(browser, program, pictures);
-    await Promise.all(browser.contexts().map((context) => context.close()));
-    await step("registers 100,000 services", () => node.fill());
-    await step("compares the cost of the overview", () => compareOverviews(program, node));
-    const context = await browser.newContext({ locale: "en-GB", viewport: DESKTOP });
-    const page = await context.newPage();
-    page.setDefaultTimeout(10_000);
-    page.on("dialog", (dialog) => dialog.accept());
-    const errors = [];
-    page.on("pageerror", (error) => errors.push(error.message));
-    page.on("console", (message) => /Content Security Policy/.test(message.text()) && errors.push(message.text()));
-    await step("logs in, and gets the page of the link", () => logIn(page, node));
-    console.log(`first paint: ${(await firstPaints(browser, context, node)).join(", ")} ms`);
-    await step("finds a service among 100,000", () => find(page, node));
-    await step("sees an instance disappear and another one appear", () => disappear(page, node));
-    await step("learns why it disappeared", () => explain(page));
-    await step("drains an instance", () => drain(page));
-    await step("changes a weight", () => weigh(page));
-    await step("restores a config", () => restore(page, node));
-    await step("the script has no errors", async () => must(errors.length === 0, errors.join("\n")));
-    await step("changes the language", async () => {
-      await page.getByRole("link", { name: "中文" }).click();
-      await page.getByRole("link", { name: "服务", exact: true }).click();
-      await page.getByRole("heading", { name: "服务" }).waitFor();
-      await page.screenshot({ path: join(pictures, "services-chinese.png") });
-      await page.getByRole("link", { name: "English" }).click();
-    });
-    const state = await context.storageState();
-    for (const scheme of ["light", "dark"]) {
-      for (const size of Object.entries({ desktop: DESKTOP, phone: PHONE })) await look(browser, state, node, scheme, size);
-    }
-  } finally {
-    await browser.close();
-    node.stop();
-    small.stop();
-  }
-  finish();
+/** Finds and changes instances among many services, and then looks at all pages. */
+async function useLargeNode(browser, node) {
+  await step(`registers ${SERVICES} services`, () => node.fill(SERVICES));
+  await step("compares the cost of the overview", () => compareOverviews(program, node));
+  const page = await openPage(browser);
+  await step("logs in, and gets the page of the link", () => logIn(page, node));
+  await step("finds a service among all", () => find(page, node));
+  await step("sees an instance disappear and another one appear", () => disappear(page, node));
+  await step("learns why it disappeared", () => explain(page));
+  await step("drains an instance", () => drain(page));
+  await step("changes a weight", () => weigh(page));
+  await step("changes the language", async () => {
+    await page.getByRole("link", { name: "中文" }).click();
+    await page.getByRole("link", { name: "服务", exact: true }).first().click();
+    await page.getByRole("heading", { name: "服务" }).waitFor();
+    await accessible(page);
+  });
+  await page.context().close();
+  for (const view of [...VIEWS, ["phone", PHONE, "light", "en"]]) await look(browser, node, "full", Object.keys(PAGES), view);
 }
 
-await main();
+/** Runs `part` with a new node. */
+async function withNode(part) {
+  const node = await RosterNode.start(program);
+  await part(node).finally(() => node.stop());
+}
+
+mkdirSync(pictures, { recursive: true });
+// Chromium calls its maker even without background networking, so it may resolve no name.
+const args = ["--disable-quic", "--disable-background-networking", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"];
+const browser = await chromium.launch({ executablePath, args });
+const PARTS = {
+  daily: () => withNode((node) => workDaily(browser, node, pictures)),
+  incidents: () => withNode((node) => rehearse(browser, node, pictures)),
+  cluster: () => watchCluster(browser, program, pictures),
+  origins: () => migrate(browser, program, pictures),
+  empty: () => withNode(async (node) => {
+    for (const view of VIEWS) await look(browser, node, "empty", EMPTY_PAGES, view);
+  }),
+  full: () => withNode((node) => useLargeNode(browser, node)),
+};
+try {
+  if (process.env.BASELINE) await compareSpeed(browser, process.env.BASELINE, program, SERVICES, PAGES);
+  for (const name of process.env.BASELINE ? [] : (process.env.PARTS?.split(",") ?? Object.keys(PARTS))) {
+    await PARTS[name]();
+    await Promise.all(browser.contexts().map((context) => context.close()));
+  }
+  await step("the scripts have no errors, and the policy has blocked nothing", async () => must(scriptErrors.length === 0, scriptErrors.join("\n")));
+} finally {
+  await browser.close();
+}
+finish();

@@ -128,24 +128,29 @@ async fn each_http_operation_needs_its_permission_and_a_refused_one_changes_noth
     let (node, admin) = start().await;
     let users = Users::create(&node, &admin).await;
     done(&node, "POST", "/nacos/v1/ns/instance?serviceName=orders&ip=10.0.0.1&port=8080&ephemeral=false", &admin).await;
+    done(&node, "POST", "/nacos/v1/cs/configs?dataId=orders.yaml&group=DEFAULT_GROUP&content=a", &admin).await;
     let before = state(&node, &admin).await;
     for Described { method, target, body, needs, is_stream, .. } in openapi::all(&node).await {
         // A login is answered by the password, and a logout would end the tokens of this test.
         if !is_stream && !target.contains("/login") && !target.contains("/logout") {
             // The example names a service, so there is nothing to leave out.
             let needs = if target.contains("/explain") { "read service" } else { &needs };
+            // These examples name a config.
+            let names_one =
+                ["/roster/v1/configs/clone", "/roster/v1/configs/import"].iter().any(|path| target.starts_with(path));
+            let needs = if names_one { "write config" } else { needs };
             // `config_tools.rs` checks the permission of each config.
             let needs = if needs.ends_with("each config") { "login" } else { needs };
             users.check(&node, (method, &target), body.as_ref(), needs).await;
         }
     }
     for (method, path, body) in [
-        ("POST", "instances", Some(json!({"service": "orders"}))),
+        ("POST", "instances", Some(json!({"service": "orders", "ip": "", "port": 0}))),
         ("DELETE", "instances?service=orders", None),
         ("POST", "services/protection", Some(json!({"service": "orders", "threshold": 2}))),
-        ("POST", "services/check", Some(json!({"service": "orders"}))),
+        ("POST", "services/check", Some(json!({"service": "orders", "checker": {"type": "HTTP", "path": "\n"}}))),
     ] {
-        // The permission is checked before the other parameters.
+        // The permission is checked before the values of the other parameters.
         users.check(&node, (method, &format!("/roster/v1/{path}")), body.as_ref(), "write service").await;
     }
     assert_eq!(state(&node, &admin).await, before);

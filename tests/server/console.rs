@@ -7,7 +7,7 @@ use crate::{
     support::{HttpAnswer, HttpRequest, Node, Session, encoded, eventually},
 };
 
-const PAGES: [&str; 17] = [
+const PAGES: [&str; 23] = [
     "/console/",
     "/console/services",
     "/console/service?service=orders",
@@ -18,6 +18,12 @@ const PAGES: [&str; 17] = [
     "/console/history?ip=10.0.0.1",
     "/console/configs",
     "/console/config?dataId=a.yaml",
+    "/console/config",
+    "/console/config/review?dataId=a.yaml&revision=REVISION",
+    "/console/configs/change?action=remove&ids=REVISION",
+    "/console/configs/change?action=clone&ids=REVISION",
+    "/console/service/settings?service=orders",
+    "/console/service/change?service=orders&action=metadata&instance=10.0.0.1:80/DEFAULT",
     "/console/cluster",
     "/console/problems",
     "/console/namespaces",
@@ -48,8 +54,8 @@ async fn publish(node: &Node, text: &str) {
     node.ok("POST", &target).await;
 }
 
-/// The paths of the stylesheet, the script and the icon of a page.
-fn assets(page: &str) -> Vec<&str> {
+/// The paths of the stylesheet, the scripts and the icon of a page.
+fn assets(page: &str) -> std::collections::BTreeSet<&str> {
     page.split('"').filter(|part| part.starts_with("/console/assets/")).collect()
 }
 
@@ -58,14 +64,17 @@ async fn all_pages_work_in_both_languages_without_inline_code() {
     let node = Node::start().await;
     register(&node, "orders", "metadata=zone%3Da").await;
     publish(&node, "port:+80").await;
-    for target in PAGES {
+    let revision = node.get("/roster/v1/configs/content?dataId=a.yaml").await["revision"].to_string();
+    for target in PAGES.map(|target| target.replace("=REVISION", &format!("={revision}"))) {
+        let target = &target;
         for (language, title) in [("en", "Services"), ("zh-CN,en;q=0.5", "服务")] {
             let answer = ask(&node, "GET", target, &[("Accept-Language", language)], None).await;
             let policy = answer.header("content-security-policy").expect("a policy").to_owned();
             assert!(policy.starts_with("default-src 'none'") && !policy.contains("unsafe"), "{policy}");
             let shown = answer.text();
             assert_eq!(answer.status, 200, "{target}: {shown}");
-            assert!(shown.contains(&format!(">{title}</a>")), "{target}: {shown}");
+            let is_dialog = target.contains("/review");
+            assert!(is_dialog || shown.contains(&format!(">{title}</a>")), "{target}: {shown}");
             for inline in [" style=", "<style", "<script>", " onclick=", "javascript:"] {
                 assert!(!shown.contains(inline), "{target} has `{inline}`");
             }

@@ -9,7 +9,7 @@ use serde_json::{Map, Value, json};
 use crate::{
     auth,
     config_tools::{unzipped, upload},
-    support::{HttpRequest, Node},
+    support::{HttpRequest, Node, Session},
 };
 
 const ANSWERS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/api/http/examples.json");
@@ -101,6 +101,107 @@ async fn rosters_own_api_accepts_its_examples_and_no_other_names() {
     node.stop().await;
 }
 
+/// The operations whose examples fail, because they need another node or registry, or a token. Only their errors are
+/// checked here.
+const FAILING_EXAMPLES: &[&str] = &[
+    "POST /roster/v1/access/logout",
+    "POST /roster/v1/cluster/demote",
+    "POST /roster/v1/cluster/leader",
+    "POST /roster/v1/cluster/members",
+    "POST /roster/v1/cluster/promote",
+    "POST /roster/v1/migration/abort",
+    "POST /roster/v1/migration/check",
+    "POST /roster/v1/migration/finish",
+    "POST /roster/v1/migration/start",
+    "POST /roster/v1/migration/switch-config",
+    "POST /roster/v1/sites",
+    "DELETE /roster/v1/sites",
+    "DELETE /roster/v1/cluster/members",
+];
+
+#[tokio::test]
+async fn the_responses_of_rosters_own_api_match_their_schemas() {
+    let node = Node::start().await;
+    prepare(&node).await;
+    let subscriber = Session::connect(&node).await;
+    subscriber
+        .client
+        .call("SubscribeServiceRequest", r#"{"serviceName":"orders","subscribe":true}"#)
+        .await
+        .expect("subscribed");
+    let description = node.get("/roster/v1/openapi.json").await;
+    let mut compiler = boon::Compiler::new();
+    let mut schemas = boon::Schemas::new();
+    compiler.add_resource("file:///openapi.json", description.clone()).expect("a document");
+    let mut failing = Vec::new();
+    let revision = node.get("/roster/v1/configs/content?dataId=orders.yaml").await["revision"].clone();
+    for mut one in
+        by_tag(&description).remove("roster").expect("its operations").into_iter().filter(|one| !one.is_stream)
+    {
+        // No example can know the revision or the MD5 of a config.
+        if one.key.ends_with("/configs/restore") {
+            one.body.as_mut().expect("a body")["revision"] = revision.clone();
+        } else if one.key.ends_with("/configs/content") {
+            one.target = one
+                .target
+                .split('&')
+                .filter(|pair| !pair.starts_with("revision=") && *pair != "expectedMd5=")
+                .collect::<Vec<_>>()
+                .join("&");
+        }
+        let (status, body) = auth::ask(&node, one.method, &one.target, "", one.body.as_ref()).await;
+        let path = one.target.split('?').next().expect("a path").replace('/', "~1");
+        let response = if status == 200 { "200" } else { "default" };
+        let pointer = format!("/paths/{path}/{}/responses/{response}/content/application~1json/schema", one.method);
+        if description.pointer(&pointer).is_none_or(|schema| *schema == json!({})) {
+            assert!(
+                ["GET /roster/v1/cluster/backup", "GET /roster/v1/openapi.json"].contains(&&*one.key),
+                "{}",
+                one.key
+            );
+            continue;
+        }
+        let schema = compiler.compile(&format!("file:///openapi.json#{pointer}"), &mut schemas).expect("a schema");
+        let body: Value = serde_json::from_str(&body).expect("JSON");
+        if let Err(error) = schemas.validate(&body, schema) {
+            panic!("{}: {error:#}\n{body}", one.key);
+        }
+        assert!(schemas.validate(&json!([{}]), schema).is_err(), "the schema of {} allows anything", one.key);
+        if status != 200 {
+            assert_ne!(body["reason"], "internal", "{}: {body}", one.key);
+            failing.push(one.key);
+        }
+    }
+    assert_eq!(failing, FAILING_EXAMPLES);
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn the_encoded_list_of_instances_has_exactly_the_members_of_its_type() {
+    let node = Node::start().await;
+    prepare(&node).await;
+    let encoded = node.get("/roster/v1/instances?service=orders").await;
+    let list: roster_schema::InstanceList = serde_json::from_value(encoded.clone()).expect("a list");
+    assert_eq!(json!(list), encoded);
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn errors_have_a_code_and_details_and_the_language_of_the_request() {
+    let node = Node::start().await;
+    let missing = "/roster/v1/configs/content?dataId=a&revision=9";
+    for (language, message) in [
+        ("en", "there is no config public:DEFAULT_GROUP:a with revision 9"),
+        ("zh-CN", "配置 public:DEFAULT_GROUP:a 没有版本 9。"),
+    ] {
+        let answer = HttpRequest::new("GET", missing).headers(&[("Accept-Language", language)]).to(&node).await;
+        let details = json!({"config": "public:DEFAULT_GROUP:a", "revision": "9"});
+        let expected = json!({"code": 404, "reason": "revision-not-found", "message": message, "details": details});
+        assert_eq!(serde_json::from_slice::<Value>(&answer.body).expect("JSON"), expected);
+    }
+    node.stop().await;
+}
+
 /// All operations of a node over HTTP.
 pub async fn all(node: &Node) -> Vec<Described> {
     by_tag(&node.get("/roster/v1/openapi.json").await).into_values().flatten().collect()
@@ -187,7 +288,11 @@ async fn ask(node: &Node, described: &Described) -> Value {
     let text = if unzipped(&answer.body).is_some() { String::new() } else { answer.text() };
     assert_eq!(answer.status, 200, "{} {}: {text}", described.method, described.target);
     let content_type = answer.header("content-type").and_then(|value| value.split(';').next()).unwrap_or_default();
-    let text = text.replace(&node.http_port().to_string(), "8848");
+    // Only where it is a port: a node may listen on 30000, which is also a timeout.
+    let port = node.http_port();
+    let text = ["127.0.0.1:", "\"port\":", "\""]
+        .iter()
+        .fold(text, |text, before| text.replace(&format!("{before}{port}"), &format!("{before}8848")));
     let body = match content_type {
         "application/json" => steady(serde_json::from_str(&text).expect("JSON")),
         _ => Value::String(text),

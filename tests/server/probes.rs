@@ -175,7 +175,7 @@ async fn illegal_checks_are_refused() {
     let node = Node::start().await;
     node.ok("POST", "/nacos/v2/ns/service?serviceName=s&ephemeral=false").await;
     for (checker, why) in [
-        (json!({"type": "PING"}), "must be one of TCP, HTTP, MYSQL, NONE"),
+        (json!({"type": "PING"}), "one of `TCP`, `HTTP`, `MYSQL`, `NONE`"),
         (json!({"type": "HTTP", "path": "http://10.0.0.1/"}), "must begin with '/'"),
         (json!({"type": "TCP", "interval": "10ms"}), "between 1 second and 1 hour"),
         (json!({"type": "TCP", "timeout": "6s"}), "below their interval"),

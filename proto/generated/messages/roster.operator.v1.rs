@@ -40,8 +40,11 @@ pub struct ConnectionsRequest {
     /// The main addresses of the nodes that these clients shall connect to, in turn. Empty: the clients choose.
     #[prost(string, repeated, tag = "2")]
     pub targets: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Whether the answer shall have `instances`.
+    #[prost(bool, tag = "3")]
+    pub count_instances: bool,
 }
-#[derive(Clone, Copy, PartialEq, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ConnectionsAnswer {
     #[prost(uint64, tag = "1")]
     pub count: u64,
@@ -53,6 +56,21 @@ pub struct ConnectionsAnswer {
     /// Whether the node is ready, and holds the instances of clients that it moves.
     #[prost(bool, tag = "4")]
     pub can_rebalance: bool,
+    /// The version of Roster. This field and the next ones are absent in 0.1.0.
+    #[prost(string, optional, tag = "5")]
+    pub release: ::core::option::Option<::prost::alloc::string::String>,
+    /// The instances in the lists of all services. Absent if they were not counted in time.
+    #[prost(uint64, optional, tag = "6")]
+    pub instances: ::core::option::Option<u64>,
+    /// The memory of the process.
+    #[prost(uint64, optional, tag = "7")]
+    pub resident_bytes: ::core::option::Option<u64>,
+    /// The index of the last applied Raft log entry.
+    #[prost(uint64, optional, tag = "8")]
+    pub applied: ::core::option::Option<u64>,
+    /// The main addresses of the members that the node does not hear.
+    #[prost(string, repeated, tag = "9")]
+    pub unreachable: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ExplainRequest {

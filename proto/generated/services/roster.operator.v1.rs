@@ -120,7 +120,7 @@ pub mod operator_client {
                 .insert(GrpcMethod::new("roster.operator.v1.Operator", "Subscribers"));
             self.inner.unary(req, path, codec).await
         }
-        /// How many clients are connected to the called node.
+        /// How many clients are connected to the called node, and how it is doing.
         pub async fn connections(
             &mut self,
             request: impl tonic::IntoRequest<
@@ -479,7 +479,7 @@ pub mod operator_server {
             >,
             tonic::Status,
         >;
-        /// How many clients are connected to the called node.
+        /// How many clients are connected to the called node, and how it is doing.
         async fn connections(
             &self,
             request: tonic::Request<

@@ -9,8 +9,8 @@ use std::sync::{
 use axum::{
     body::{Body, Bytes, HttpBody},
     extract::Request,
-    http::{StatusCode, request::Parts},
-    response::{IntoResponse, Response},
+    http::{HeaderMap, StatusCode, request::Parts},
+    response::Response,
 };
 use bytes::BytesMut;
 use http_body_util::BodyExt;
@@ -20,16 +20,17 @@ use roster_engine::{
     acl::{AccessTarget, Need, OperationId, Protected},
     node::{Reader, Reply},
 };
-use roster_model::Proposal;
+use roster_model::{Language, Proposal};
 use roster_runtime::connection::{Connection, Reservation};
+use roster_schema::ErrorCode;
 
 use crate::{
     http::{
-        Api,
+        Api, ApiError,
         audit::AuditedChange,
         caller::{self, CallerHeaders, ClientAddress},
         params::{BodyFormat, Params, ParamsError},
-        route::Route,
+        route::{Route, RouteHandler},
         status_of,
     },
     nacos::http,
@@ -43,11 +44,23 @@ pub(crate) struct Context {
     pub(crate) params: Params,
     pub(crate) principal: Principal,
     pub(crate) operation: OperationId,
+    /// Whether the request is for Roster's own API, whose errors have another form.
+    is_native: bool,
     /// Whether the handler has asked for a permission.
     is_authorized: AtomicBool,
     change: Mutex<Option<Box<AuditedChange>>>,
     /// The memory of the body.
     reservation: Reservation,
+}
+
+/// The response to a request whose parameters cannot be read. Versions 2 and 3 of the Nacos API have their own wrapper.
+fn unreadable(route: &Route, error: ParamsError, language: Language) -> Response {
+    let error = ApiError::from(error);
+    if !matches!(route.handler, RouteHandler::Nacos(http::ApiVersion::V2 | http::ApiVersion::V3, _)) {
+        return error.response(language);
+    }
+    let status = error.status;
+    http::enveloped(status, status.as_u16().into(), &error.body(language).message, None)
 }
 
 impl Context {
@@ -68,6 +81,7 @@ impl Context {
             params,
             principal,
             operation,
+            is_native: false,
             is_authorized: AtomicBool::new(false),
             change: Mutex::default(),
             reservation: Reservation::default(),
@@ -85,29 +99,39 @@ impl Context {
     ) -> Result<Self, Response> {
         let (mut head, body) = request.into_parts();
         let operation = route.operation;
+        let is_native = route.is_native();
         // Pages of other sites must be kept away while authentication is not enforced.
         if api.authorizer.mode() != AuthMode::On
             && let Err(why) = api.settings.browsers.check(operation.need(), &head.uri, &head.headers)
         {
-            return Err(http::error_object(StatusCode::FORBIDDEN, &head.uri, &why.to_string()));
+            return Err(if is_native {
+                ApiError::new(StatusCode::FORBIDDEN, ErrorCode::CrossSiteRequest)
+                    .because(why)
+                    .response(language(&head.headers))
+            } else {
+                http::error_object(StatusCode::FORBIDDEN, &head.uri, &why.to_string())
+            });
         }
-        let params = Params::of_head(&mut head).await.map_err(IntoResponse::into_response)?;
+        let params = Params::of_head(&mut head).await;
+        let params = params.map_err(|error| unreadable(route, error, language(&head.headers)))?;
         let caller = CallerHeaders::read(&head.uri, &head.headers);
         let address = ClientAddress::of(&head.extensions);
         let login = credentials(&caller, &params, route);
         let may_be_in_body = login == Credentials::None && format.is_some_and(|format| format != BodyFormat::Json);
         let principal = api.authorizer.authenticate(login, address).await.with_agent(&caller.agent);
         let mut this = Self::new(api, operation, head, caller, params, principal);
+        this.is_native = is_native;
         if !may_be_in_body {
-            this.principal.require_login(operation).map_err(|why| this.refusal(&why))?;
+            this.principal.require_login(operation).map_err(|why| this.refusal(why))?;
         }
         if body.size_hint().lower() > route.body_bytes as u64 {
-            return Err(ParamsError::TooLong(route.body_bytes).into_response());
+            return Err(unreadable(route, ParamsError::TooLong(route.body_bytes), this.language()));
         }
         // No operation for everybody has a JSON body.
         if let Some(format) = format.filter(|format| *format != BodyFormat::Json || operation.need() != Need::Nothing) {
             // Boxed, because most requests have no body, and the future for reading one is large.
-            Box::pin(this.read_body(body, format, route.body_bytes)).await.map_err(IntoResponse::into_response)?;
+            let read = Box::pin(this.read_body(body, format, route.body_bytes)).await;
+            read.map_err(|error| unreadable(route, error, this.language()))?;
         }
         if may_be_in_body {
             let login = credentials(&this.caller, &this.params, route);
@@ -117,7 +141,7 @@ impl Context {
             Need::Nothing | Need::Login | Need::Admin => this.authorize(AccessTarget::Server).map(drop),
             Need::Read(_) | Need::Write(_) | Need::OwnAccount => this.principal.require_login(operation),
         };
-        authorized.map_err(|why| this.refusal(&why))?;
+        authorized.map_err(|why| this.refusal(why))?;
         Ok(this)
     }
 
@@ -165,7 +189,7 @@ impl Context {
     }
 
     /// Begins the audit entry of this request with `value` as its target, unless one was begun already.
-    fn audit(&self, value: &impl Protected) {
+    pub(crate) fn audit(&self, value: &impl Protected) {
         self.change.lock().get_or_insert_with(|| Box::new(AuditedChange::begin(self, &value.target())));
     }
 
@@ -194,10 +218,19 @@ impl Context {
         Ok(self.api.group.propose(proposal).await?)
     }
 
-    /// The response to a failed authentication or authorization, usually with status 403. It has the JSON form of
-    /// Spring Boot, which Nacos uses for this in all versions of its API.
-    pub(crate) fn refusal(&self, why: &AuthError) -> Response {
-        http::error_object(status_of(why), &self.head.uri, &why.to_string())
+    /// The response to a failed authentication or authorization, usually with status 403. In all versions of the Nacos
+    /// API it has the JSON form of Spring Boot, as in Nacos.
+    pub(crate) fn refusal(&self, why: AuthError) -> Response {
+        if self.is_native {
+            ApiError::from(why).response(self.language())
+        } else {
+            http::error_object(status_of(&why), &self.head.uri, &why.to_string())
+        }
+    }
+
+    /// The language for explanations and errors in the response.
+    pub(crate) fn language(&self) -> Language {
+        language(&self.head.headers)
     }
 
     /// Ends the request, and writes its audit entry. As a safety net, if the handler checked no permission, only admins
@@ -207,7 +240,7 @@ impl Context {
             && !self.is_authorized.load(Relaxed)
             && let Err(why) = self.authorize(AccessTarget::Server)
         {
-            return self.refusal(&why);
+            return self.refusal(why);
         }
         if let Some(change) = self.change.get_mut().take() {
             Box::pin(change.end(&self, response.status())).await;
@@ -227,6 +260,11 @@ impl Drop for Context {
             executor.spawn(change.end(self, StatusCode::GATEWAY_TIMEOUT));
         }
     }
+}
+
+/// The language that a request asks for in `Accept-Language`.
+pub(super) fn language(headers: &HeaderMap) -> Language {
+    Language::accepted(caller::text(headers, "Accept-Language"))
 }
 
 /// The credentials of a request: from its headers, or else from its parameters, where the Node SDK sends the password

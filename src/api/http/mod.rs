@@ -8,6 +8,7 @@ pub(crate) mod browser;
 pub(crate) mod caller;
 pub(crate) mod context;
 pub(crate) mod cors;
+mod error;
 pub(crate) mod openapi;
 mod pages;
 pub(crate) mod params;
@@ -30,6 +31,8 @@ pub use browser::{BrowserRules, is_from_own_page};
 pub use caller::{ClientAddress, SESSION_COOKIE, agent, session_token};
 use compact_str::CompactString;
 pub use cors::{WebOrigin, WebOriginError, cors};
+pub use error::overloaded;
+pub(crate) use error::{ApiError, ApiResult, bad_request};
 pub use process::Process;
 use roster_auth::{AuthError, Authorized, Authorizer, PasswordError};
 use roster_cluster::{
@@ -41,21 +44,20 @@ use roster_model::{
     Consistency, ContextPath,
     limits::{self},
 };
-use roster_ops::{Ops, OpsError, watch::Watches};
-use roster_runtime::{
-    FairQueue,
-    connection::{BudgetError, Connections},
-    metrics::Metrics,
-};
+use roster_ops::{Ops, watch::Watches};
+use roster_runtime::{FairQueue, connection::Connections, metrics::Metrics};
 use roster_wire::peer::Phase;
 pub use router::{BoxHandler, router};
-use serde_json::{Value, json};
+use serde::Serialize;
 
 /// Largest body of an HTTP request, in bytes. A batch of thousands of instances fits.
 pub(crate) const BODY_BYTES: usize = 1024 * 1024;
 
 /// The error while the node is loading, in the words of Nacos.
 pub(super) const STARTING: &str = "server is STARTING now, please try again later!";
+
+/// The error of a request that has reached its timeout.
+const TIMED_OUT: &str = "the request took too long; if it changes something, the change may still happen";
 
 /// Settings of the HTTP API.
 #[derive(Clone, Debug)]
@@ -188,13 +190,12 @@ pub fn in_time(limit: Duration, answer: impl Future<Output = Response>) -> impl 
 
 /// The response with status 408. It warns that a requested change may still happen.
 fn timed_out() -> Response {
-    let text = "the request took too long; if it changes something, the change may still happen";
-    (StatusCode::REQUEST_TIMEOUT, text).into_response()
+    (StatusCode::REQUEST_TIMEOUT, TIMED_OUT).into_response()
 }
 
 /// A response with a JSON body.
-pub(super) fn json_response(body: &Value) -> Response {
-    json_bytes(serde_json::to_vec(body).expect("the keys of a JSON value are strings").into())
+pub(super) fn json_response(body: &impl Serialize) -> Response {
+    json_bytes(serde_json::to_vec(body).expect("the keys of all maps are strings").into())
 }
 
 /// A response with a body that is JSON already.
@@ -211,65 +212,4 @@ pub(super) fn status_of(why: &AuthError) -> StatusCode {
         AuthError::Password(_) | AuthError::Group(_) | AuthError::Node(_) => StatusCode::SERVICE_UNAVAILABLE,
         AuthError::NoLogin | AuthError::Token(_) | AuthError::Denied(_) => StatusCode::FORBIDDEN,
     }
-}
-
-/// The result of a handler of Roster's own API.
-pub(crate) type ApiResult = Result<Response, ApiError>;
-
-/// An error of Roster's own API: the status, and a message for people.
-pub(crate) struct ApiError(pub(super) StatusCode, pub(super) String);
-
-impl IntoResponse for ApiError {
-    fn into_response(self) -> Response {
-        (self.0, json_response(&json!({"code": self.0.as_u16(), "message": self.1}))).into_response()
-    }
-}
-
-impl From<GroupError> for ApiError {
-    fn from(error: GroupError) -> Self {
-        Self(error.status(), error.to_string())
-    }
-}
-
-impl From<NodeError> for ApiError {
-    fn from(error: NodeError) -> Self {
-        GroupError::Rejected(error).into()
-    }
-}
-
-impl From<AuthError> for ApiError {
-    fn from(error: AuthError) -> Self {
-        match error {
-            AuthError::Group(error) => error.into(),
-            AuthError::Node(error) => error.into(),
-            error => Self(status_of(&error), error.to_string()),
-        }
-    }
-}
-
-impl From<OpsError> for ApiError {
-    fn from(error: OpsError) -> Self {
-        match error {
-            OpsError::Node(error) => error.into(),
-            OpsError::Auth(error) => error.into(),
-            OpsError::RecorderOff => Self::not_found(error.to_string()),
-            OpsError::Read(..) | OpsError::Search => Self(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
-        }
-    }
-}
-
-/// The response with status 503 when a memory limit is reached. The client can try another node or try again.
-pub fn overloaded(full: BudgetError) -> Response {
-    ApiError(StatusCode::SERVICE_UNAVAILABLE, full.to_string()).into_response()
-}
-
-impl ApiError {
-    pub(super) fn not_found(what: String) -> Self {
-        Self(StatusCode::NOT_FOUND, what)
-    }
-}
-
-/// An error of Roster's own API with status 400, and with `fault` as its message.
-pub(super) fn bad_request(fault: impl std::fmt::Display) -> ApiError {
-    ApiError(StatusCode::BAD_REQUEST, fault.to_string())
 }

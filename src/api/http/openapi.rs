@@ -1,12 +1,15 @@
 //! The OpenAPI 3.1 description of the API. It is generated from the operations.
 //!
-//! The example requests consist of the examples of the parameters. The example responses are in `examples.json`. A test
-//! sends the requests to a node and compares the responses. The schema of a response is derived from its example,
-//! unless a parameter changes the schema.
+//! The schemas of Roster's own API are derived from the types of its bodies.
+//!
+//! For the Nacos API, the example requests consist of the examples of the parameters, and the example responses are in
+//! `examples.json`. A test sends the requests to a node and compares the responses. The schema of such a response is
+//! derived from its example, unless a parameter changes the schema.
 
 use std::{collections::BTreeMap, sync::LazyLock};
 
-use roster_engine::acl::OperationId;
+use roster_schema::ErrorResponse;
+use schemars::{Schema, SchemaGenerator, generate::SchemaSettings, json_schema};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
@@ -19,6 +22,7 @@ use crate::{
         router::routes,
     },
     nacos::http::ApiVersion,
+    native::{ROUTES, RawResponse},
 };
 
 /// The response to the example request of an operation.
@@ -34,25 +38,45 @@ static EXAMPLES: LazyLock<BTreeMap<String, Example>> = LazyLock::new(|| {
 });
 
 /// `GET /roster/v1/openapi.json`: returns the OpenAPI description, which is built at the first request.
-pub(crate) async fn serve(context: &Context) -> ApiResult {
+pub(crate) async fn serve(context: &Context) -> ApiResult<RawResponse> {
     let Context { api, .. } = context;
     let description = api.description.get_or_init(|| description(api.settings.context.prefix()).to_string().into());
-    Ok(json_bytes(description.clone()))
+    Ok(RawResponse(json_bytes(description.clone())))
+}
+
+/// Turns a choice between documented constants into one `enum`, and lists their meanings in its description. Generators
+/// make one type of that; the client of openapi-python-client 0.29 would accept only the first constant.
+fn merge_constants(schema: &mut Schema) {
+    let Some(choices) = schema.get("oneOf").and_then(Value::as_array) else { return };
+    let constants = choices.iter().map(|one| Some((one["const"].as_str()?, one["description"].as_str()?)));
+    let Some(constants) = constants.collect::<Option<Vec<_>>>() else { return };
+    let meanings = constants.iter().map(|(name, meaning)| format!("- `{name}`: {meaning}")).collect::<Vec<_>>();
+    let summary = schema.get("description").and_then(Value::as_str).unwrap_or_default();
+    *schema = json_schema!({
+        "type": "string",
+        "enum": constants.iter().map(|(name, _)| name).collect::<Vec<_>>(),
+        "description": format!("{summary}\n\n{}", meanings.join("\n")),
+    });
 }
 
 /// Builds the OpenAPI document from the route tables. `prefix` is the context path of the Nacos API.
 fn description(prefix: &str) -> Value {
+    let settings =
+        SchemaSettings::draft2020_12().with(|settings| settings.definitions_path = "/components/schemas".into());
+    let mut generator = settings.with_transform(merge_constants).for_serialize().into_generator();
     let mut paths = Map::new();
     for route in routes() {
         let (path, operation) = match route.handler {
             RouteHandler::Nacos(version, operation) => {
                 (format!("{prefix}{}", route.path), nacos_operation(route, version, operation.faults))
             }
-            RouteHandler::Native(_) => (route.path.to_owned(), native_operation(route)),
+            RouteHandler::Native(_) => (route.path.to_owned(), native_operation(route, &mut generator)),
             RouteHandler::Public(_) => continue,
         };
         paths.entry(path).or_insert_with(|| json!({}))[method(route.method)] = operation;
     }
+    let mut schemas = generator.take_definitions(true);
+    schemas.insert("Fault".into(), fault());
     json!({
         "openapi": "3.1.0",
         "info": {
@@ -61,7 +85,7 @@ fn description(prefix: &str) -> Value {
             "description": "In the Nacos API, parameters may be in the query or in a form. Console paths are also served at the root.",
         },
         "paths": paths,
-        "components": {"schemas": {"Fault": fault()}},
+        "components": {"schemas": schemas},
     })
 }
 
@@ -89,13 +113,23 @@ fn method(method: Method) -> &'static str {
     }
 }
 
+/// The `operationId` of a route, from which generators name their functions. The first native route of an operation has
+/// just its name, such as `registerInstance`. All other routes add their paths.
+fn unique_name(route: &Route) -> String {
+    let first = ROUTES.iter().find(|native| native.operation == route.operation);
+    match first.is_some_and(|first| first.path == route.path) {
+        true => route.operation.name().to_owned(),
+        false => format!("{}{}", route.operation.name(), route.path.replace(['/', '{', '}', '-', '.'], "_")),
+    }
+}
+
 /// An OpenAPI operation object with the members that Nacos routes and native routes share.
-fn common(id: OperationId, path: &str, tag: &str, params: &[Value], responses: &Value) -> Value {
+fn common(route: &Route, tag: &str, params: &[Value], responses: &Value) -> Value {
     json!({
-        "operationId": format!("{}{}", id.name(), path.replace(['/', '{', '}', '-', '.'], "_")),
-        "summary": id.summary(),
+        "operationId": unique_name(route),
+        "summary": route.operation.summary(),
         "tags": [tag],
-        "x-needs": id.need().text(),
+        "x-needs": route.operation.need().text(),
         "parameters": params,
         "responses": responses,
     })
@@ -106,8 +140,7 @@ fn nacos_operation(route: &Route, version: ApiVersion, faults: &[u16]) -> Value 
     let (files, others): (Vec<&Param>, Vec<&Param>) =
         params(route, version).partition(|param| param.kind == ParamKind::File);
     let params: Vec<Value> = others.into_iter().map(|param| parameter(route.path, param)).collect();
-    let mut operation =
-        common(route.operation, route.path, &tag(route, version), &params, &responses(route, version, faults));
+    let mut operation = common(route, &tag(route, version), &params, &responses(route, version, faults));
     for Param { name, about, .. } in files {
         let file = json!({"type": "string", "contentMediaType": "application/zip", "description": about});
         let schema = json!({"type": "object", "properties": {*name: file}, "required": [name]});
@@ -116,30 +149,26 @@ fn nacos_operation(route: &Route, version: ApiVersion, faults: &[u16]) -> Value 
     operation
 }
 
-/// The OpenAPI operation object of a native route. A POST has its parameters in a JSON body, others in the query.
-fn native_operation(route: &Route) -> Value {
-    let error = json!({"type": "object", "required": ["message"], "properties": {"message": {"type": "string"}}});
+/// The OpenAPI operation object of a native route. A POST has its parameters in a JSON body, others in the query. The
+/// types in responses are added to `schemas`.
+fn native_operation(route: &Route, schemas: &mut SchemaGenerator) -> Value {
+    let error = schemas.subschema_for::<ErrorResponse>();
     let responses = json!({
-        "200": {"description": "Done.", "content": {route.content_type: {}}},
+        "200": {"description": "Done.", "content": {route.content_type: {"schema": (route.response)(schemas)}}},
         "default": {"description": "Refused, with the reason.", "content": {"application/json": {"schema": error}}},
     });
-    if route.method != Method::Post {
-        let params: Vec<Value> = route.params.iter().map(|param| parameter(route.path, param)).collect();
-        return common(route.operation, route.path, "roster", &params, &responses);
+    let params: Vec<Value> = route.params.iter().map(|param| parameter(route.path, param)).collect();
+    let mut operation = common(route, "roster", &params, &responses);
+    if let Some(mut schema) = route.request_schema() {
+        // `check_names` refuses them. serde cannot, because requests have flattened parts.
+        schema.insert("additionalProperties".into(), false.into());
+        let members = schema.get("properties").and_then(Value::as_object).into_iter().flatten();
+        let example: Map<String, Value> =
+            members.filter_map(|(name, member)| Some((name.clone(), member.pointer("/examples/0")?.clone()))).collect();
+        let is_required = schema.get("required").is_some();
+        operation["requestBody"] =
+            json!({"required": is_required, "content": {"application/json": {"schema": schema, "example": example}}});
     }
-    let mut properties = json!({});
-    let mut examples = json!({});
-    for param in route.params {
-        let (kind, example) =
-            if param.kind == ParamKind::Json { ("object", read(param.example)) } else { typed(param) };
-        properties[param.name] = json!({"type": kind, "description": param.about});
-        examples[param.name] = example;
-    }
-    let required: Vec<&str> = route.params.iter().filter(|param| param.required).map(|param| param.name).collect();
-    let schema =
-        json!({"type": "object", "properties": properties, "required": required, "additionalProperties": false});
-    let mut operation = common(route.operation, route.path, "roster", &[], &responses);
-    operation["requestBody"] = json!({"content": {"application/json": {"schema": schema, "example": examples}}});
     operation
 }
 

@@ -7,14 +7,15 @@ use axum::{
         multipart::{MultipartError, MultipartRejection},
     },
     http::{HeaderMap, StatusCode, header::CONTENT_TYPE, request::Parts},
-    response::{IntoResponse, Response},
 };
 use compact_str::CompactString;
 use roster_runtime::connection::BudgetError;
 use serde_json::Value;
 use thiserror::Error;
 
-use crate::http::{ApiError, bad_request, overloaded};
+use roster_schema::ErrorCode;
+
+use crate::http::{ApiError, bad_request};
 
 /// Limit for the number of parameters. No operation has more than twenty.
 const MAX_PARAMS: usize = 1_000;
@@ -85,14 +86,18 @@ pub(crate) enum ParamsError {
     TooMany,
 }
 
-impl IntoResponse for ParamsError {
-    fn into_response(self) -> Response {
-        match self {
-            ParamsError::Budget(full) => overloaded(full),
-            ParamsError::Parts(fault) => fault.into_response(),
-            ParamsError::Part(fault) => fault.into_response(),
-            ParamsError::TooLong(_) => ApiError(StatusCode::PAYLOAD_TOO_LARGE, self.to_string()).into_response(),
-            ParamsError::Body(_) | ParamsError::TooMany => bad_request(self).into_response(),
+impl From<ParamsError> for ApiError {
+    fn from(error: ParamsError) -> Self {
+        match error {
+            ParamsError::Budget(full) => Self::unavailable(full),
+            ParamsError::Parts(fault) => {
+                Self::new(fault.status(), ErrorCode::InvalidRequest).because(fault.body_text())
+            }
+            ParamsError::Part(fault) => Self::new(fault.status(), ErrorCode::InvalidRequest).because(fault.body_text()),
+            ParamsError::TooLong(limit) => {
+                Self::new(StatusCode::PAYLOAD_TOO_LARGE, ErrorCode::BodyTooLarge).with("limit", limit)
+            }
+            ParamsError::Body(_) | ParamsError::TooMany => bad_request(error),
         }
     }
 }
@@ -127,8 +132,7 @@ impl Params {
 
     /// The value of the parameter `name`, or an error if it is missing.
     pub(crate) fn required(&self, name: &str) -> Result<&str, ApiError> {
-        self.get(name)
-            .ok_or_else(|| ApiError(StatusCode::BAD_REQUEST, format!("Required parameter '{name}' is not present.")))
+        self.get(name).ok_or_else(|| bad_request(format!("Required parameter '{name}' is not present.")))
     }
 
     /// Parses a boolean parameter of Roster's own API, with `default` if it is missing or empty. Anything but `true`

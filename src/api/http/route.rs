@@ -6,6 +6,7 @@ use std::time::Duration;
 use axum::{extract::Request, response::Response, routing::MethodFilter};
 use futures_util::future::BoxFuture;
 use roster_engine::acl::OperationId;
+use schemars::{Schema, SchemaGenerator, generate::SchemaSettings};
 
 use crate::{
     http::{Api, ApiResult, BODY_BYTES, context::Context},
@@ -19,7 +20,12 @@ pub(crate) struct Route {
     /// Paths of the Nacos API are below the context path.
     pub(crate) path: &'static str,
     pub(crate) operation: OperationId,
+    /// A POST of Roster's own API has `request` instead.
     pub(crate) params: &'static [Param],
+    /// Roster's own API: the schema of the JSON body, if the operation takes one.
+    pub(crate) request: Option<SchemaSource>,
+    /// Roster's own API: the schema of a successful response.
+    pub(crate) response: SchemaSource,
     pub(crate) handler: RouteHandler,
     /// How long it may take, if that is longer than the usual timeout.
     pub(crate) timeout: Duration,
@@ -31,13 +37,16 @@ pub(crate) struct Route {
     pub(crate) while_loading: bool,
 }
 
+/// Derives the schema of a type, and adds the types that it refers to to the generator.
+pub(crate) type SchemaSource = fn(&mut SchemaGenerator) -> Schema;
+
 /// The function that answers a route.
 #[derive(Clone, Copy)]
 pub(crate) enum RouteHandler {
     /// An operation in a version of the Nacos API.
     Nacos(ApiVersion, &'static Operation),
     /// An operation of Roster's own API.
-    Native(for<'a> fn(&'a Context) -> BoxFuture<'a, ApiResult>),
+    Native(for<'a> fn(&'a Context) -> BoxFuture<'a, ApiResult<Response>>),
     /// A page that needs no authentication and has no parameters.
     Public(fn(&Api, &Request) -> Response),
 }
@@ -52,12 +61,25 @@ impl Route {
             path,
             operation,
             params: &[],
+            request: None,
+            response: |_| Schema::default(),
             handler,
             timeout,
             body_bytes: BODY_BYTES,
             content_type,
             while_loading: false,
         }
+    }
+
+    /// Whether the route belongs to Roster's own API.
+    pub(crate) fn is_native(&self) -> bool {
+        matches!(self.handler, RouteHandler::Native(_))
+    }
+
+    /// The schema of the JSON body as one object, without references to other schemas. `None` if there is no body.
+    pub(crate) fn request_schema(&self) -> Option<Schema> {
+        let settings = SchemaSettings::draft2020_12().with(|settings| settings.inline_subschemas = true);
+        self.request.map(|schema| schema(&mut settings.into_generator()))
     }
 
     /// A route of the Nacos API.
@@ -121,7 +143,7 @@ pub(crate) enum ParamKind {
     Integer,
     Number,
     Boolean,
-    /// JSON: a string in a query or a form, and an object in a JSON body.
+    /// JSON, as a string in a query or a form.
     Json,
     /// A file in a multipart body.
     File,

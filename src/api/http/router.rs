@@ -6,19 +6,20 @@ use axum::{
     Router,
     extract::Request,
     handler::Handler,
-    http::{Method as HttpMethod, Uri},
-    response::{IntoResponse, Response},
+    http::{Method as HttpMethod, StatusCode, Uri},
+    response::Response,
     routing::on,
 };
 use futures_util::future::BoxFuture;
 use roster_engine::acl::{Need, Scope};
 use roster_runtime::metrics::UNKNOWN;
+use roster_schema::ErrorCode;
 use tokio::time::timeout;
 
 use crate::{
     http::{
-        Api,
-        context::Context,
+        Api, ApiError, TIMED_OUT,
+        context::{Context, language},
         pages,
         params::BodyFormat,
         route::{Method, Route, RouteHandler},
@@ -111,7 +112,11 @@ fn handler(api: &Arc<Api>, route: &'static Route, name: &'static str, version: &
                 return refusal;
             }
             let counting = counter.begin(request.method().as_str());
-            let response = timeout(limit, serve(api, route, request)).await.unwrap_or_else(|_| timed_out());
+            let native_language = route.is_native().then(|| language(request.headers()));
+            let response = timeout(limit, serve(api, route, request)).await.unwrap_or_else(|_| {
+                let error = ApiError::new(StatusCode::REQUEST_TIMEOUT, ErrorCode::OutcomeUnknown).because(TIMED_OUT);
+                native_language.map_or_else(timed_out, |language| error.response(language))
+            });
             counting.answered(response.status().as_u16());
             response
         })
@@ -126,7 +131,7 @@ async fn serve(api: Arc<Api>, route: &'static Route, request: Request) -> Respon
         RouteHandler::Nacos(..) => BodyFormat::of(request.headers()),
         RouteHandler::Native(_) => match native::refuse_while_loading(&api, route) {
             Ok(()) => Some(BodyFormat::Json),
-            Err(error) => return error.into_response(),
+            Err(error) => return error.response(language(request.headers())),
         },
     };
     let context = match Context::open(api, route, request, format).await {
@@ -142,10 +147,13 @@ async fn serve(api: Arc<Api>, route: &'static Route, request: Request) -> Respon
     }
     let response = match route.handler {
         RouteHandler::Nacos(version, operation) => nacos::respond(&context, route, version, operation).await,
-        RouteHandler::Native(run) => match native::check_names(&context, route) {
-            Ok(()) => run(&context).await.into_response(),
-            Err(error) => error.into_response(),
-        },
+        RouteHandler::Native(run) => {
+            let result = match native::check_names(&context, route) {
+                Ok(()) => run(&context).await,
+                Err(error) => Err(error),
+            };
+            result.unwrap_or_else(|error| error.response(context.language()))
+        }
         RouteHandler::Public(_) => unreachable!("answered above"),
     };
     context.close(response).await

@@ -1,110 +1,120 @@
-//! `GET /roster/v1/cluster`: the members of the cluster, as this node sees them.
+//! The members of the cluster: as this node sees them, and what each says about itself.
 
-use roster_cluster::raft::{KnownMember, Status};
+use roster_cluster::raft::{KnownMember, MemberStatus, Status};
 use roster_engine::{
     membership::{Cluster, Peer},
     node::MemberDetail,
 };
 use roster_model::{ClusterVersion, Incarnation};
+use roster_schema::{
+    ClusterStatus, LocalNodeStatus, NodePhase, NodeReport, PeerNodeStatus, PeerState, RaftGroupStatus, RaftMemberEntry,
+    RaftMemberStatus, RaftProblem,
+};
 use roster_wire::peer::{MemberState, Phase};
-use serde_json::{Value, json};
 
-use crate::http::{ApiResult, context::Context, json_response};
+use crate::http::{ApiResult, context::Context};
 
-fn phase_name(phase: Phase) -> &'static str {
+fn node_phase(phase: Phase) -> NodePhase {
     match phase {
-        Phase::Loading => "loading",
-        Phase::Serving => "serving",
-        Phase::Leaving => "leaving",
+        Phase::Loading => NodePhase::Loading,
+        Phase::Serving => NodePhase::Serving,
+        Phase::Leaving => NodePhase::Leaving,
     }
 }
 
-fn state_name(state: MemberState) -> &'static str {
-    match state {
-        MemberState::Up => "up",
-        MemberState::Suspect => "suspect",
-        MemberState::Down => "down",
-    }
-}
-
-/// The status of another node as JSON. [`MemberDetail`] describes the fields.
-fn member(detail: MemberDetail) -> Value {
+fn peer_status(detail: MemberDetail) -> PeerNodeStatus {
     let Peer { address, incarnation, state, phase, suffrage, skewed, .. } = detail.peer;
-    json!({
-        "address": address,
-        "id": incarnation.map(|incarnation| incarnation.node.to_string()),
-        "since": incarnation.map(|incarnation| incarnation.since),
-        "state": state_name(state),
-        "phase": phase_name(phase),
-        "nonVoter": suffrage.is_non_voter(),
-        "skewed": skewed,
-        "linked": detail.linked,
-        "heard": detail.heard,
-        "owns": detail.owns,
-        "behind": detail.behind,
-        "verified": detail.verified,
-        "hasAll": detail.replicas_verified,
-    })
+    PeerNodeStatus {
+        address,
+        id: incarnation.map(|incarnation| incarnation.node.to_string()),
+        since: incarnation.map(|incarnation| incarnation.since),
+        state: match state {
+            MemberState::Up => PeerState::Up,
+            MemberState::Suspect => PeerState::Suspect,
+            MemberState::Down => PeerState::Down,
+        },
+        phase: node_phase(phase),
+        non_voter: suffrage.is_non_voter(),
+        skewed,
+        linked: detail.linked,
+        heard: detail.heard,
+        owns: detail.owns,
+        behind: detail.behind,
+        verified: detail.verified,
+        has_all: detail.replicas_verified,
+    }
 }
 
-/// The status of the Raft group as JSON. Most fields are missing while this node is not part of the group.
-fn raft_group(Status { part, why, member, problems }: Status) -> Value {
-    let voter = |KnownMember { id, address, node, votes, suffrage, matched }| {
-        json!({"id": id, "address": address, "node": node.to_string(), "votes": votes,
-            "nonVoter": suffrage.is_non_voter(), "matched": matched})
+fn raft_member_status(status: MemberStatus) -> RaftMemberStatus {
+    let entry = |KnownMember { id, address, node, votes, suffrage, matched }| RaftMemberEntry {
+        id,
+        address,
+        node: node.to_string(),
+        votes,
+        non_voter: suffrage.is_non_voter(),
+        matched,
     };
-    let mut group = member.map_or(json!({}), |status| {
-        json!({
-            "group": format!("{:032x}", status.group),
-            "id": status.id,
-            "role": status.role,
-            "term": status.term,
-            "leader": status.leader,
-            "quorumAgo": status.quorum_ago,
-            "leaderAgo": status.leader_ago,
-            "last": status.last,
-            "committed": status.committed,
-            "applied": status.applied,
-            "snapshot": status.snapshot,
-            "purged": status.purged,
-            "hash": format!("{:016x}", status.hash),
-            "pairs": status.pairs,
-            "version": status.version,
-            "voters": status.members.into_iter().map(voter).collect::<Value>(),
-        })
-    });
-    group["part"] = part.into();
-    if !problems.is_empty() {
-        group["problems"] =
-            problems.iter().map(|problem| json!({"kind": problem.kind(), "text": problem.to_string()})).collect();
+    RaftMemberStatus {
+        group: format!("{:032x}", status.group),
+        id: status.id,
+        role: status.role.into(),
+        term: status.term,
+        leader: status.leader,
+        quorum_ago: status.quorum_ago,
+        leader_ago: status.leader_ago,
+        last: status.last,
+        committed: status.committed,
+        applied: status.applied,
+        snapshot: status.snapshot,
+        purged: status.purged,
+        hash: format!("{:016x}", status.hash),
+        pairs: status.pairs,
+        version: Some(status.version.0),
+        voters: status.members.into_iter().map(entry).collect(),
     }
-    if !why.is_empty() {
-        group["why"] = why.into();
-    }
-    group
 }
 
-/// The cluster status as JSON: this node, the other members and the Raft group.
-fn to_json(cluster: &Cluster, members: Vec<MemberDetail>, raft: Status) -> Value {
+/// The status of this node, of the other members and of the Raft group.
+fn cluster_status(cluster: &Cluster, members: Vec<MemberDetail>, raft: Status) -> ClusterStatus {
     let Incarnation { node, since } = cluster.this;
-    json!({
-        "node": {"id": node.to_string(), "since": since, "address": cluster.address, "phase": phase_name(cluster.phase),
-            "nonVoter": cluster.suffrage.is_non_voter(), "newestVersion": ClusterVersion::NEWEST},
-        "members": members.into_iter().map(member).collect::<Value>(),
-        "raft": raft_group(raft),
-    })
+    let Status { part, why, member, problems } = raft;
+    let problems =
+        problems.iter().map(|problem| RaftProblem { kind: problem.kind().into(), text: problem.to_string() });
+    ClusterStatus {
+        node: LocalNodeStatus {
+            id: node.to_string(),
+            since,
+            address: cluster.address.clone(),
+            phase: node_phase(cluster.phase),
+            non_voter: cluster.suffrage.is_non_voter(),
+            newest_version: Some(ClusterVersion::NEWEST.0),
+        },
+        members: members.into_iter().map(peer_status).collect(),
+        raft: RaftGroupStatus {
+            part: part.into(),
+            why: Some(why).filter(|why| !why.is_empty()),
+            problems: problems.collect(),
+            member: member.map(raft_member_status),
+        },
+    }
 }
 
 /// `GET /roster/v1/cluster`: the members and the Raft group, as this node sees them.
-pub(crate) async fn show(context: &Context) -> ApiResult {
+pub(crate) async fn show(context: &Context) -> ApiResult<ClusterStatus> {
     let Context { api, .. } = context;
     let members = api.connections.runtime().members();
-    Ok(json_response(&to_json(&api.cluster(), members, api.group.status())))
+    Ok(cluster_status(&api.cluster(), members, api.group.status()))
+}
+
+/// `GET /roster/v1/cluster/nodes`: the version, the load and the progress of each node that answers.
+pub(crate) async fn nodes(context: &Context) -> ApiResult<Vec<NodeReport>> {
+    Ok(context.api.node_reports().await)
 }
 
 #[cfg(test)]
 mod tests {
     use roster_model::{NodeId, Suffrage};
+    use serde_json::json;
 
     use super::*;
 
@@ -137,7 +147,8 @@ mod tests {
             verified: Some(10),
             replicas_verified: None,
         };
-        let shown = to_json(&cluster, vec![detail(heard, Some(5)), detail(never, None)], Status::default());
+        let shown =
+            json!(cluster_status(&cluster, vec![detail(heard, Some(5)), detail(never, None)], Status::default()));
         let id = |last: char| format!("{}{last}", "0".repeat(31));
         assert_eq!(
             shown["node"],

@@ -8,33 +8,35 @@ use roster_ops::{
     explain::{ExplainQuery, MAX_EVENTS},
     subscribers::PushStatus,
 };
+use roster_schema::{
+    ClientSearchResult, DoctorFinding, DoctorReport, ExplainResponse, FoundClient, RecordedEvent, RegisteredInstance,
+    ReplacedValues, ServiceSubscriber, SubscriberList,
+};
 use roster_wire::proto::operator::ServiceReader;
-use serde_json::{Map, Value, json};
 
-use crate::http::{ApiResult, bad_request, context::Context, json_response};
+use crate::http::{ApiResult, bad_request, context::Context};
 
 /// By default, `explain` covers this time until now.
 const DAY: Millis = 24 * 3_600_000;
 
 /// `GET /roster/v1/doctor?here=&recorded=`: what is wrong with the cluster, or with `here` only with this node, and
 /// what to do.
-pub(crate) async fn doctor(context: &Context) -> ApiResult {
+pub(crate) async fn doctor(context: &Context) -> ApiResult<DoctorReport> {
     let recorded = context.params.flag("recorded", true)?;
     let here = context.params.flag("here", false)?;
     let Diagnosis { findings, nodes } = context.api.diagnose(context.language(), here, recorded).await?;
-    let findings = findings.iter().map(|(Finding { serious, kind, problem, advice }, nodes)| {
-        json!({"serious": serious, "kind": kind, "problem": problem, "advice": advice, "nodes": nodes})
-    });
-    Ok(json_response(&json!({"findings": findings.collect::<Value>(), "nodes": nodes})))
+    let finding =
+        |(Finding { serious, kind, problem, advice }, nodes)| DoctorFinding { serious, kind, problem, advice, nodes };
+    Ok(DoctorReport { findings: findings.into_iter().map(finding).collect(), nodes })
 }
 
 /// `GET /roster/v1/explain?namespace=&group=&service=&ip=&port=&within=&limit=`: what happened to the matching
 /// instances and why, from the flight recorders of all nodes.
-pub(crate) async fn explain(context: &Context) -> ApiResult {
+pub(crate) async fn explain(context: &Context) -> ApiResult<ExplainResponse> {
     let Context { api, params, principal, .. } = context;
     let text = |name| Some(params.text(name)).filter(|text| !text.is_empty());
     let query = ExplainQuery {
-        service: text("service").map(|_| context.service()).transpose()?,
+        service: text("service").map(|_| context.service_in_query()).transpose()?,
         ip: text("ip").map(str::to_owned),
         port: params.number("port")?,
         within: params.number("within")?.unwrap_or(DAY),
@@ -42,81 +44,68 @@ pub(crate) async fn explain(context: &Context) -> ApiResult {
         language: context.language(),
     };
     let found = api.explain(principal, query).await?;
-    let instances = found.instances.iter().take(MAX_EVENTS).map(|((service, address), instance)| {
-        json!({
-            "namespace": service.namespace,
-            "group": service.group,
-            "service": service.name,
-            "ip": address.ip,
-            "port": address.port,
-            "clusterName": address.cluster,
-            "healthy": instance.healthy,
-            "enabled": instance.enabled,
-            "origin": instance.origin,
-            "weight": instance.weight,
-        })
+    let instances = found.instances.iter().take(MAX_EVENTS).map(|((service, address), instance)| RegisteredInstance {
+        namespace: service.namespace.clone(),
+        group: service.group.clone(),
+        service: service.name.clone(),
+        ip: address.ip.clone(),
+        port: address.port,
+        cluster_name: address.cluster.clone(),
+        healthy: instance.healthy,
+        enabled: instance.enabled,
+        origin: instance.origin.clone(),
+        weight: instance.weight,
     });
-    Ok(json_response(&json!({
-        "answer": found.answer,
-        "instances": instances.collect::<Value>(),
-        "events": found.timeline.moments.iter().map(|moment| event(&found.timeline, moment)).collect::<Value>(),
-        "begins": found.begins,
-        "now": found.now,
-        "cut": found.is_cut,
-        "silentNodes": found.silent,
-        "downNodes": found.down,
-    })))
+    Ok(ExplainResponse {
+        instances: instances.collect(),
+        events: found.timeline.moments.iter().map(|moment| event(&found.timeline, moment)).collect(),
+        answer: found.answer,
+        begins: found.begins,
+        now: found.now,
+        cut: found.is_cut,
+        silent_nodes: found.silent,
+        down_nodes: found.down,
+    })
 }
 
-/// The values of `weight`, `enabled` or `drained` before an operator's override or drain, as JSON, so that the console
-/// can offer an undo. `None` for other events.
-fn before(kind: &EventKind) -> Option<Value> {
-    let mut values = Map::new();
-    match kind {
-        EventKind::Set { changes, by: Some(_), .. } => {
-            if let Some((before, _)) = changes.weight {
-                values.insert("weight".into(), before.into());
-            }
-            if let Some(now) = changes.enabled {
-                values.insert("enabled".into(), (!now).into());
-            }
-        }
-        EventKind::Drained { at: Some(_), .. } => {
-            values.insert("drained".into(), false.into());
-        }
-        _ => {}
-    }
-    (!values.is_empty()).then(|| values.into())
+/// The values before an operator's override or drain, so that the console can offer an undo. `None` for other events.
+fn replaced_values(kind: &EventKind) -> Option<ReplacedValues> {
+    let values = match kind {
+        EventKind::Set { changes, by: Some(_), .. } => ReplacedValues {
+            weight: changes.weight.map(|(before, _)| before),
+            enabled: changes.enabled.map(|now| !now),
+            drained: None,
+        },
+        EventKind::Drained { at: Some(_), .. } => ReplacedValues { drained: Some(false), ..ReplacedValues::default() },
+        _ => return None,
+    };
+    (values != ReplacedValues::default()).then_some(values)
 }
 
-/// An event of the timeline as JSON, with a sentence that describes it. Members without a value are left out.
-fn event(timeline: &Timeline, moment: &TimelineEvent) -> Value {
+/// An event of the timeline, with a sentence that describes it.
+fn event(timeline: &Timeline, moment: &TimelineEvent) -> RecordedEvent {
     let service = moment.service.as_deref();
     let address = moment.address.as_ref();
-    let mut event = json!({
-        "at": moment.clock(),
-        "namespace": service.map(|service| service.namespace.as_str()),
-        "group": service.map(|service| service.group.as_str()),
-        "service": service.map(|service| service.name.as_str()),
-        "ip": address.map(|address| address.ip.as_str()),
-        "port": address.map(|address| address.port),
-        "clusterName": address.map(|address| address.cluster.as_str()),
-        "event": moment.kind.name(),
-        "cause": moment.kind.cause().map(|cause| cause.origin().0.name()),
-        "text": timeline.describe(moment),
-        "nodes": moment.seen.iter().map(|(node, _)| node.as_str()).collect::<Value>(),
-        "acknowledged": moment.acknowledged(),
-        "user": moment.kind.requester().and_then(|by| by.user.as_deref()),
-        "before": before(&moment.kind),
-    });
-    if let Some(members) = event.as_object_mut() {
-        members.retain(|_, value| !value.is_null());
+    RecordedEvent {
+        at: moment.clock(),
+        namespace: service.map(|service| service.namespace.clone()),
+        group: service.map(|service| service.group.clone()),
+        service: service.map(|service| service.name.clone()),
+        ip: address.map(|address| address.ip.clone()),
+        port: address.map(|address| address.port),
+        cluster_name: address.map(|address| address.cluster.clone()),
+        event: moment.kind.name().into(),
+        cause: moment.kind.cause().map(|cause| cause.origin().0.name().into()),
+        text: timeline.describe(moment),
+        nodes: moment.seen.iter().map(|(node, _)| node.clone()).collect(),
+        acknowledged: moment.acknowledged(),
+        user: moment.kind.requester().and_then(|by| by.user.clone()),
+        before: replaced_values(&moment.kind),
     }
-    event
 }
 
 /// `GET /roster/v1/clients?text=&ip=`: finds subscribing clients on all nodes by address or application.
-pub(crate) async fn clients(context: &Context) -> ApiResult {
+pub(crate) async fn clients(context: &Context) -> ApiResult<ClientSearchResult> {
     let Context { api, params, principal, .. } = context;
     let text = params.text("text").to_owned();
     let ip = params.text("ip").to_owned();
@@ -124,22 +113,20 @@ pub(crate) async fn clients(context: &Context) -> ApiResult {
         return Err(bad_request("name an IP address, or a part of the name of an application"));
     }
     let found = api.find_clients(principal, text, ip).await?;
-    let clients = found.entries.iter().map(|(node, ClientMatch { client, agent, app, services, count })| {
-        json!({"node": node, "client": client, "agent": agent, "app": app, "services": services, "count": count})
+    let cut = found.entries.len() >= MAX_CLIENTS;
+    let clients = found.entries.into_iter().map(|(node, ClientMatch { client, agent, app, services, count })| {
+        FoundClient { node, client, agent, app, services: services.iter().map(Into::into).collect(), count }
     });
-    let is_cut = found.entries.len() >= MAX_CLIENTS;
-    Ok(json_response(&json!({"clients": clients.collect::<Value>(), "cut": is_cut, "silentNodes": found.silent})))
+    Ok(ClientSearchResult { clients: clients.collect(), cut, silent_nodes: found.silent })
 }
 
 /// `GET /roster/v1/services/subscribers?namespace=&group=&service=`: the subscribers of a service on all nodes, and
 /// which of them lack its newest list.
-pub(crate) async fn subscribers(context: &Context) -> ApiResult {
-    let PushStatus { listed, count, late } = context.api.push_status(&context.service()?).await?;
-    let subscribers = listed.entries.iter().map(|(node, ServiceReader { client, agent, app, clusters, late })| {
-        // Nobody knows which list a client has that polls.
+pub(crate) async fn subscribers(context: &Context) -> ApiResult<SubscriberList> {
+    let PushStatus { listed, count, late } = context.api.push_status(&context.service_in_query()?).await?;
+    let subscribers = listed.entries.into_iter().map(|(node, ServiceReader { client, agent, app, clusters, late })| {
         let polls = ClientId::from(client.as_str()).is_address();
-        json!({"node": node, "polls": polls, "client": client, "agent": agent, "app": app, "clusters": clusters, "late": late})
+        ServiceSubscriber { node, client, agent, app, clusters, polls, late }
     });
-    let subscribers: Value = subscribers.collect();
-    Ok(json_response(&json!({"count": count, "late": late, "subscribers": subscribers, "silentNodes": listed.silent})))
+    Ok(SubscriberList { count, late, subscribers: subscribers.collect(), silent_nodes: listed.silent })
 }

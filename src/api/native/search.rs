@@ -1,14 +1,14 @@
 //! `GET /roster/v1/services/search`: finds services for people, page by page.
 
 use roster_engine::acl::OperationId;
-use roster_model::{ResourceKind, ServiceKey, limits};
+use roster_model::{Address, ResourceKind, ServiceKey, limits};
 use roster_ops::{
     reads::AllServices,
-    search::{CursorError, SearchHit, SearchPage, SearchQuery, ServiceTotals},
+    search::{CursorError, SearchHit, SearchPage, SearchQuery},
 };
-use serde_json::{Value, json};
+use roster_schema::{AddressInCluster, ErrorCode, FoundService, ServiceSearchResult};
 
-use crate::http::{ApiResult, bad_request, context::Context, json_response};
+use crate::http::{ApiError, ApiResult, context::Context};
 
 /// Services on a page, unless the request says otherwise.
 const PAGE: usize = 50;
@@ -16,11 +16,11 @@ const PAGE: usize = 50;
 /// `GET /roster/v1/services/search?text=&namespace=&failing=&unhealthy=&after=&size=`: finds services by the beginnings
 /// of words. Without `text` it lists all. The namespace `*` stands for all of them. The totals are those of the
 /// namespaces that the user may list.
-pub(crate) async fn search(context: &Context) -> ApiResult {
+pub(crate) async fn search(context: &Context) -> ApiResult<ServiceSearchResult> {
     let Context { api, params, .. } = context;
     let namespace = match params.text("namespace") {
         "*" => None,
-        given => Some(ServiceKey::new(given, "", "").map_err(bad_request)?.namespace),
+        given => Some(ServiceKey::new(given, "", "")?.namespace),
     };
     let mut query = SearchQuery {
         skipped: Default::default(),
@@ -32,7 +32,7 @@ pub(crate) async fn search(context: &Context) -> ApiResult {
         size: params.number("size")?.unwrap_or(PAGE),
     };
     if !(1..=limits::FOUND).contains(&query.size) {
-        return Err(bad_request(format!("size must be between 1 and {}", limits::FOUND)));
+        return Err(ApiError::out_of_range("size", 1, limits::FOUND));
     }
     let principal = context.principal.clone();
     let for_words = !query.text.trim().is_empty();
@@ -45,34 +45,23 @@ pub(crate) async fn search(context: &Context) -> ApiResult {
         let totals = search.totals(&is_wanted);
         Ok((page, (may_list(query.namespace.as_deref().unwrap_or("*")) || totals.services > 0).then_some(totals)))
     });
-    let (SearchPage { found, next }, totals) = found.await?.map_err(|error: CursorError| bad_request(error))?;
-    let found: Value = found.iter().map(encode).collect();
-    let totals = totals.map(|ServiceTotals { services, failing, instances, healthy }| {
-        json!({"services": services, "failing": failing, "instances": instances, "healthy": healthy})
-    });
-    Ok(json_response(&json!({"services": found, "next": next, "totals": totals})))
+    let (SearchPage { found, next }, totals) =
+        found.await?.map_err(|CursorError| ApiError::invalid(ErrorCode::InvalidCursor))?;
+    Ok(ServiceSearchResult { services: found.into_iter().map(found_service).collect(), next, totals })
 }
 
-/// A service that the search found, as JSON.
-fn encode(
-    SearchHit { service, instances, healthy, callable, is_listed, is_failing, lost, unhealthy, matching }: &SearchHit,
-) -> Value {
-    let mut hit = json!({
-        "namespace": service.namespace,
-        "group": service.group,
-        "name": service.name,
-        "instances": instances,
-        "healthy": healthy,
-        "callable": callable,
-        "failing": is_failing,
-        "lost": lost,
-        "vanished": !is_listed,
-    });
-    if !unhealthy.is_empty() {
-        hit["unhealthy"] = json!(unhealthy);
+fn found_service(hit: SearchHit) -> FoundService {
+    let SearchHit { service, instances, healthy, callable, is_listed, is_failing, lost, unhealthy, matching } = hit;
+    let unhealthy = unhealthy.into_iter().map(|Address { ip, port, cluster }| AddressInCluster { ip, port, cluster });
+    FoundService {
+        service: (&*service).into(),
+        instances,
+        healthy,
+        callable,
+        failing: is_failing,
+        lost,
+        vanished: !is_listed,
+        unhealthy: unhealthy.collect(),
+        matching,
     }
-    if let Some(matching) = matching {
-        hit["matching"] = matching.as_str().into();
-    }
-    hit
 }

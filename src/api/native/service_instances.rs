@@ -3,64 +3,24 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use compact_str::CompactString;
 use roster_engine::{
     membership::Cluster,
     node::{Input, NodeError, Reply},
     registry::{ServiceView, address},
 };
-use roster_model::{Address, ClientId, Incarnation, Instance, Millis, PublicationId, ServiceKey, numeric_order};
+use roster_model::{Address, ClientId, Incarnation, Instance, PublicationId, ServiceKey, numeric_order};
 use roster_ops::losses::Departure;
-use roster_wire::{HostJson, MetadataJson, SelectorJson};
-use serde::Serialize;
-use serde_json::{Value, json};
+use roster_schema::{ErrorCode, Host, InstanceDetail, InstancePage, InstanceTotals, MissingInstance};
+use roster_wire::SelectorJson;
 
-use crate::http::{Api, ApiError, ApiResult, bad_request, context::Context, json_response, params::Params};
+use crate::{
+    http::{Api, ApiError, ApiResult, bad_request, context::Context, params::Params},
+    native::transcode,
+};
 
 /// The most instances on a page, and the default.
 const MAX_PAGE_SIZE: usize = 1_000;
 const DEFAULT_PAGE_SIZE: usize = 100;
-
-/// An instance, and where it comes from.
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct InstanceDetailJson<'a> {
-    #[serde(flatten)]
-    host: HostJson<'a>,
-    /// Its health status from probes.
-    health_reason: Option<CompactString>,
-    health_since: Option<Millis>,
-    /// Whether it was drained.
-    drained: bool,
-    /// The client that registered it.
-    client: &'a str,
-    /// Milliseconds since 1970. Null for a persistent instance, because its registration has no time.
-    registered_at: Option<Millis>,
-    /// The main address of the node that owns it. Null for a persistent instance, which all nodes have.
-    node: Option<&'a str>,
-}
-
-/// Numbers of all instances of a service.
-#[derive(Default, Serialize)]
-struct InstanceTotals {
-    instances: usize,
-    healthy: usize,
-    enabled: usize,
-    /// Those that are healthy, enabled and have a weight.
-    callable: usize,
-    /// Those that it lost.
-    missing: usize,
-}
-
-impl InstanceTotals {
-    /// Counts one instance in each total that it belongs to.
-    fn add(&mut self, instance: &Instance) {
-        self.instances += 1;
-        self.healthy += usize::from(instance.healthy);
-        self.enabled += usize::from(instance.enabled);
-        self.callable += usize::from(instance.is_callable());
-    }
-}
 
 /// An instance on the page, with its publisher.
 struct PagedInstance {
@@ -83,9 +43,9 @@ fn number(params: &Params, name: &str, default: usize) -> Result<usize, ApiError
 /// `GET /roster/v1/services/instances`: one page of a service's instances, including disabled ones, the unhealthy ones
 /// first. `address` keeps those whose `ip:port` contains one of its comma-separated texts, but the totals count all. On
 /// the first page, `missing` has the instances that the service lost.
-pub(crate) async fn list(context: &Context) -> ApiResult {
+pub(crate) async fn list(context: &Context) -> ApiResult<InstancePage> {
     let Context { api, params, .. } = context;
-    let service = context.service()?;
+    let service = context.service_in_query()?;
     let wanted: Vec<&str> = params.text("address").split(',').map(str::trim).filter(|part| !part.is_empty()).collect();
     let is_wanted =
         |ip: &str, port| wanted.is_empty() || wanted.iter().any(|part| format!("{ip}:{port}").contains(part));
@@ -94,12 +54,15 @@ pub(crate) async fn list(context: &Context) -> ApiResult {
     let mut lost = api.lost_instances(&service, context.language()).await?;
     let found = api.service(&service)?.map(|(_, view)| view).filter(|view| view.listed);
     let Some(view) = found.or_else(|| (!lost.is_empty()).then(ServiceView::empty)) else {
-        return Err(ApiError::not_found(format!("there is no service {service}")));
+        return Err(ApiError::not_found(ErrorCode::ServiceNotFound).with("service", service));
     };
     let mut totals = InstanceTotals::default();
     let mut all = Vec::from_iter(view.visible());
     for (_, instance) in &all {
-        totals.add(instance);
+        totals.instances += 1;
+        totals.healthy += usize::from(instance.healthy);
+        totals.enabled += usize::from(instance.enabled);
+        totals.callable += usize::from(instance.is_callable());
     }
     all.retain(|(_, instance)| is_wanted(&instance.ip, instance.port));
     all.sort_by_cached_key(|(_, instance)| (instance.healthy, numeric_order(&instance.ip, instance.port)));
@@ -115,49 +78,51 @@ pub(crate) async fn list(context: &Context) -> ApiResult {
     totals.missing = lost.len();
     lost.retain(|(one, _)| page == 1 && is_wanted(&one.address.ip, one.address.port));
     lost.sort_by_cached_key(|(one, _)| numeric_order(&one.address.ip, one.address.port));
-    let missing = lost.iter().take(size).map(|(Departure { address, at, .. }, reason)| {
-        json!({"ip": address.ip, "port": address.port, "clusterName": address.cluster, "since": at, "reason": reason})
+    let missing = lost.into_iter().take(size).map(|(Departure { address, at, .. }, reason)| MissingInstance {
+        ip: address.ip,
+        port: address.port,
+        cluster_name: address.cluster,
+        since: at,
+        reason,
     });
     let cluster = api.cluster();
     let owners = api.owners(&service, &listed)?;
-    let shown: Vec<InstanceDetailJson<'_>> =
-        listed.iter().map(|it| to_json(&service, &view, &cluster, &owners, it)).collect();
     let detail = view.detail();
-    Ok(json_response(&json!({
-        "namespace": service.namespace,
-        "group": service.group,
-        "service": service.name,
-        "ephemeral": detail.ephemeral,
-        "protectThreshold": detail.metadata.protect_threshold,
-        "metadata": MetadataJson(&detail.metadata.metadata),
-        "selector": SelectorJson(&detail.metadata.selector),
-        "totals": totals,
-        "count": count,
-        "pageNo": page,
-        "pageSize": size,
-        "instances": shown,
-        "missing": missing.collect::<Value>(),
-    })))
+    Ok(InstancePage {
+        namespace: service.namespace.clone(),
+        group: service.group.clone(),
+        service: service.name.clone(),
+        ephemeral: detail.ephemeral,
+        protect_threshold: detail.metadata.protect_threshold,
+        metadata: detail.metadata.metadata.to_map(),
+        selector: transcode(&SelectorJson(&detail.metadata.selector)),
+        totals,
+        count,
+        page_no: page,
+        page_size: size,
+        instances: listed.iter().map(|one| instance_detail(&service, &view, &cluster, &owners, one)).collect(),
+        missing: missing.collect(),
+    })
 }
 
 /// An instance with the details for operators: probe status, drain, client, registration time and owning node.
-fn to_json<'a>(
-    service: &'a ServiceKey,
+fn instance_detail(
+    service: &ServiceKey,
     view: &ServiceView,
-    cluster: &'a Cluster,
+    cluster: &Cluster,
     owners: &BTreeMap<&ClientId, Incarnation>,
-    PagedInstance { client, instance, address }: &'a PagedInstance,
-) -> InstanceDetailJson<'a> {
+    PagedInstance { client, instance, address }: &PagedInstance,
+) -> InstanceDetail {
     let status = view.status_at(address);
     let published = view.publisher_at(address).map(|publisher| publisher.publication.published).unwrap_or_default();
-    InstanceDetailJson {
-        host: HostJson::new(service, instance, instance.healthy, !client.is_persistent()),
+    InstanceDetail {
+        host: Host::new(service, instance, !client.is_persistent()),
         health_reason: status.map(|status| status.reason.clone()),
         health_since: status.map(|status| status.since.millis()),
         drained: view.is_drained(address),
-        client: client.as_str(),
+        client: client.as_str().into(),
         registered_at: (!client.is_persistent()).then_some(published.millis()),
-        node: owners.get(client).and_then(|owner| main_address(cluster, *owner)),
+        node: owners.get(client).and_then(|owner| main_address(cluster, *owner)).map(Into::into),
     }
 }
 

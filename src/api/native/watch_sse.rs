@@ -1,27 +1,26 @@
 //! `GET /roster/v1/watch`: services and their changes as server-sent events.
 
-use std::convert::Infallible;
+use std::{collections::BTreeMap, convert::Infallible};
 
-use axum::{
-    http::StatusCode,
-    response::{IntoResponse, Sse, sse::Event},
-};
+use axum::response::{IntoResponse, Sse, sse::Event};
 use futures_util::stream;
 use roster_engine::registry::WatchScope;
 use roster_model::{Address, Millis, ServiceKey};
 use roster_ops::watch::{ServiceUpdate, WatchError, WatchMessage, WatchStart, WatchedInstance};
 use roster_wire::{HostJson, MetadataJson};
 use serde::Serialize;
-use serde_json::json;
 
-use crate::http::{ApiError, ApiResult, bad_request, context::Context};
+use crate::{
+    http::{ApiError, ApiResult, bad_request, context::Context},
+    native::RawResponse,
+};
 
 /// The header in which a client that was disconnected repeats the last revision.
 const LAST_EVENT: &str = "Last-Event-ID";
 
 impl From<WatchError> for ApiError {
     fn from(refusal: WatchError) -> Self {
-        Self(StatusCode::SERVICE_UNAVAILABLE, refusal.to_string())
+        Self::unavailable(refusal)
     }
 }
 
@@ -110,11 +109,12 @@ fn event(update: &WatchMessage) -> Event {
         Event::default().event(kind).data(data.expect("own types have text keys and finite numbers"))
     };
     match update {
-        WatchMessage::Reset(reason) => encoded("reset", serde_json::to_string(&json!({"reason": reason}))),
+        WatchMessage::Reset(reason) => encoded("reset", serde_json::to_string(&BTreeMap::from([("reason", reason)]))),
         WatchMessage::Service(update) => encoded("service", serde_json::to_string(&ServiceUpdateJson::from(update))),
         WatchMessage::Gone(service) => encoded("gone", serde_json::to_string(&ServiceNameJson::from(&**service))),
         WatchMessage::Revision(state) => {
-            encoded("revision", serde_json::to_string(&json!({"revision": state.to_string()}))).id(state.to_string())
+            encoded("revision", serde_json::to_string(&BTreeMap::from([("revision", state.to_string())])))
+                .id(state.to_string())
         }
         WatchMessage::KeepAlive => Event::default().comment("nothing changed"),
     }
@@ -123,7 +123,7 @@ fn event(update: &WatchMessage) -> Event {
 /// `GET /roster/v1/watch?namespace=&group=&service=&revision=`: sends the matching services as server-sent events, and
 /// then their changes. A client resumes by naming its last revision in the header `Last-Event-ID`, or else in
 /// `revision`.
-pub(crate) async fn watch(context: &Context) -> ApiResult {
+pub(crate) async fn watch(context: &Context) -> ApiResult<RawResponse> {
     let Context { api, params, .. } = context;
     let names = [params.text("namespace"), params.text("group"), params.text("service")];
     let scope = WatchScope::parse(names[0], names[1], names[2]).map_err(bad_request)?;
@@ -135,5 +135,5 @@ pub(crate) async fn watch(context: &Context) -> ApiResult {
         let update = watch.next().await?;
         Some((Ok::<_, Infallible>(event(&update)), watch))
     });
-    Ok(Sse::new(events).into_response())
+    Ok(RawResponse(Sse::new(events).into_response()))
 }

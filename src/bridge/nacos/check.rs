@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use futures_util::{StreamExt, future::BoxFuture, stream};
 use roster_engine::import::mirrored;
 use roster_model::{CommittedKey, Migration};
-use serde::Serialize;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 
 use super::{queue::SourceListing, session::SessionMode};
 use crate::{
@@ -20,25 +21,33 @@ use crate::{
 };
 
 /// What a Nacos has.
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SourceInventory {
-    /// Product and version.
-    source: String,
-    is_writable: bool,
-    /// Also those that nobody created.
-    namespaces: usize,
-    services: usize,
-    ephemeral_instances: usize,
-    persistent_instances: usize,
-    configs: usize,
-    users: usize,
-    /// Pairs of a role and a user.
-    roles: usize,
-    permissions: usize,
+    /// Its product and its version.
+    pub source: String,
+    /// Whether Roster can write to it. Otherwise only a read-only migration is possible.
+    pub is_writable: bool,
+    /// The number of namespaces, including those that nobody created.
+    pub namespaces: usize,
+    /// The number of services.
+    pub services: usize,
+    /// The number of ephemeral instances.
+    pub ephemeral_instances: usize,
+    /// The number of persistent instances.
+    pub persistent_instances: usize,
+    /// The number of configs.
+    pub configs: usize,
+    /// The number of users.
+    pub users: usize,
+    /// The number of pairs of a role and a user.
+    pub roles: usize,
+    /// The number of permissions.
+    pub permissions: usize,
     /// The first things that cannot move, or are different in Roster.
-    differences: Vec<String>,
-    difference_count: usize,
+    pub differences: Vec<String>,
+    /// The number of all such things.
+    pub difference_count: usize,
 }
 
 /// Opens a session for a single command, with the first server that answers. Pushes are ignored.

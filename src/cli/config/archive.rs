@@ -1,23 +1,20 @@
-//! Exports and imports the zip files of Nacos, and imports dumps. Nodes serve its console API without a context path
-//! too.
+//! Exports and imports the zip files of Nacos, and imports dumps.
 
 use std::{collections::BTreeMap, path::PathBuf, process::ExitCode};
 
 use anyhow::{Context, ensure};
+use base64::prelude::{BASE64_STANDARD, Engine};
 use clap::{Args, ValueEnum};
 use roster_model::{
     ChangedBy, Config, ConfigError, DEFAULT_NAMESPACE, Namespace,
-    limits::{CONFIG_BODY_BYTES, CONFIG_BYTES},
+    limits::{BATCH_TIMEOUT, CONFIG_BODY_BYTES, CONFIG_BYTES},
 };
 use roster_ops::configs::archive::{self, ArchiveLimits, IndexFormat};
+use roster_schema::{ConfigVersion, ImportAction, ImportRequest, ImportResponse, NamespaceEntry};
 use serde_json::{Value, json};
 
 use super::sql_dump;
-use crate::{
-    ApiArgs,
-    client::{download, upload},
-    items, namespace, printable, table, text,
-};
+use crate::{ApiArgs, client::download, name_of, namespace, printable, row, table};
 
 #[derive(Args)]
 pub(crate) struct ExportArgs {
@@ -50,7 +47,7 @@ pub(crate) struct ImportArgs {
     target: ApiArgs,
 }
 
-#[derive(Clone, Copy, ValueEnum)]
+#[derive(Clone, Copy, PartialEq, ValueEnum)]
 enum ExistingConfigs {
     Skip,
     Overwrite,
@@ -60,13 +57,15 @@ impl ExportArgs {
     /// Runs `roster config export`: downloads the matching configs as a zip file. Fails if there are none.
     pub(super) async fn run(&self) -> anyhow::Result<ExitCode> {
         let group = self.group.as_deref().unwrap_or_default();
-        let all = self.target.get("/configs", &[("namespace", self.namespace.as_str()), ("group", group)]).await?;
-        ensure!(!items(&all).is_empty(), "there are no configs to export; check the namespace and the group");
+        let all: Vec<ConfigVersion> =
+            self.target.get("/configs", &[("namespace", self.namespace.as_str()), ("group", group)]).await?;
+        ensure!(!all.is_empty(), "there are no configs to export; check the namespace and the group");
         let query = [("namespaceId", self.namespace.as_str()), ("groupName", group)];
+        // Nodes serve this path without a context path too, so the command need not know the context path.
         let bytes = download(&self.target.server, "/v3/console/cs/config/export2", &query, &self.file).await?;
         self.target.report(
             &json!({"file": self.file, "bytes": bytes}),
-            &format!("wrote {} configs to {}", items(&all).len(), self.file.display()),
+            &format!("wrote {} configs to {}", all.len(), self.file.display()),
         )
     }
 }
@@ -82,14 +81,14 @@ pub(super) struct ImportContent {
 }
 
 /// Splits sorted configs into parts that are uploaded as one zip file each. A part has configs of only one namespace,
-/// and stays below a node's size limit for requests even if it does not compress at all.
+/// and stays below a node's size limit for requests in Base64, even if it does not compress at all.
 fn parts(configs: &[Config]) -> impl Iterator<Item = &[Config]> {
     /// More than the names and attributes of a config take in a zip.
     const OVERHEAD: usize = 4 << 10;
     let mut bytes = 0;
     configs.chunk_by(move |last, next| {
         bytes += last.content.len() + OVERHEAD;
-        let fits = last.key.namespace == next.key.namespace && bytes + 2 * CONFIG_BYTES < CONFIG_BODY_BYTES;
+        let fits = last.key.namespace == next.key.namespace && bytes + 2 * CONFIG_BYTES < CONFIG_BODY_BYTES / 4 * 3;
         if !fits {
             bytes = 0;
         }
@@ -101,10 +100,8 @@ impl ImportArgs {
     /// Runs `roster config import`: checks the whole file first, and then imports it or shows a preview.
     pub(super) async fn run(&self) -> anyhow::Result<ExitCode> {
         let mut content = self.read().with_context(|| format!("nothing was imported from {}", self.file.display()))?;
-        let known = self.target.get("/namespaces", &[]).await?;
-        let exists = |id: &str| {
-            id == DEFAULT_NAMESPACE || items(&known).iter().any(|one| one["id"] == id && one["created"] == true)
-        };
+        let known: Vec<NamespaceEntry> = self.target.get("/namespaces", &[]).await?;
+        let exists = |id: &str| id == DEFAULT_NAMESPACE || known.iter().any(|one| one.id == id && one.created);
         ensure!(
             self.namespace.is_empty() || exists(&self.namespace),
             "namespace not exist: create {} with `roster namespace add`",
@@ -147,22 +144,17 @@ impl ImportArgs {
     /// For `--dry-run`: compares `content` with the configs in the cluster, and returns what an import would do with
     /// each config, as JSON and as text. Changes nothing.
     async fn preview(&self, content: &ImportContent) -> anyhow::Result<(Value, Vec<String>)> {
-        let known = self.target.get("/configs", &[("namespace", "*")]).await?;
-        let known: BTreeMap<_, _> = items(&known)
+        let known: Vec<ConfigVersion> = self.target.get("/configs", &[("namespace", "*")]).await?;
+        let known: BTreeMap<_, _> = known
             .iter()
-            .map(|one| (["namespace", "group", "dataId"].map(|name| text(one, name)), text(one, "md5")))
+            .map(|one| ((&one.config.namespace, &one.config.group, &one.config.data_id), &*one.md5))
             .collect();
         let mut table = table(&["ACTION", "CONFIG", "FORMAT", "BYTES"]);
         let mut planned = Vec::new();
         for Config { key, md5, attributes, content, .. } in &content.configs {
-            let action =
-                match (known.get(&[&key.namespace, &key.group, &key.id].map(ToString::to_string)), self.existing) {
-                    (None, _) => "create",
-                    (Some(own), _) if own == md5 => "same",
-                    (Some(_), ExistingConfigs::Skip) => "skip",
-                    (Some(_), ExistingConfigs::Overwrite) => "overwrite",
-                };
-            table.add_row([action, &key.to_string(), attributes.format.name(), &content.len().to_string()]);
+            let existing = known.get(&(&key.namespace, &key.group, &key.id)).copied();
+            let action = ImportAction::of(existing, md5, self.existing == ExistingConfigs::Overwrite);
+            table.add_row(row(&[&name_of(&action), key, &attributes.format.name(), &content.len()]));
             planned.push(json!({"config": key.to_string(), "action": action}));
         }
         Ok((json!({"configs": planned}), vec![table.to_string()]))
@@ -175,28 +167,23 @@ impl ImportArgs {
             let created = namespace::create(&self.target, id, name, description.as_deref().unwrap_or_default()).await;
             created.with_context(|| format!("cannot create the namespace {id}, so no config was imported"))?;
         }
-        let policy = if matches!(self.existing, ExistingConfigs::Skip) { "SKIP" } else { "OVERWRITE" };
         let mut imported = 0;
         let mut skipped = Vec::new();
         for part in parts(&content.configs) {
-            let query = [("namespaceId", part[0].key.namespace.as_str()), ("policy", policy)];
-            let report = upload(
-                &self.target.server,
-                "/v3/console/cs/config/import",
-                &query,
-                &archive::write(part, IndexFormat::Yaml)?,
-            )
-            .await;
-            let report = report.with_context(|| {
+            let request = ImportRequest {
+                namespace: part[0].key.namespace.clone(),
+                content: BASE64_STANDARD.encode(archive::write(part, IndexFormat::Yaml)?),
+                overwrite: self.existing == ExistingConfigs::Overwrite,
+            };
+            let report = self.target.post_within(BATCH_TIMEOUT, "/configs/import", &request).await;
+            let report: ImportResponse = report.with_context(|| {
                 format!("{imported} of {} configs were imported, but the next part failed", content.configs.len())
             })?;
-            imported += report["succCount"].as_u64().unwrap_or_default();
-            skipped.extend_from_slice(items(&report["skipData"]));
+            imported += report.imported;
+            skipped.extend(report.skipped);
         }
         let mut lines = vec![format!("imported {imported} configs")];
-        lines.extend(
-            skipped.iter().map(|one| format!("skipped {}/{}: it exists", text(one, "group"), text(one, "dataId"))),
-        );
+        lines.extend(skipped.iter().map(|one| printable(&format!("skipped {}/{}: it exists", one.group, one.data_id))));
         Ok((json!({"succCount": imported, "skipCount": skipped.len(), "skipData": skipped}), lines))
     }
 }
@@ -220,6 +207,6 @@ mod tests {
         let mut configs =
             vec![Config::new(key("a"), &"x".repeat(CONFIG_BYTES), Default::default(), ChangedBy::default()); 71];
         configs[70].key = key("b");
-        assert_eq!(Vec::from_iter(parts(&configs).map(<[_]>::len)), [14, 14, 14, 14, 14, 1]);
+        assert_eq!(Vec::from_iter(parts(&configs).map(<[_]>::len)), [10, 10, 10, 10, 10, 10, 10, 1]);
     }
 }

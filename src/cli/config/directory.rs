@@ -16,10 +16,14 @@ use clap::Args;
 use roster_model::{ConfigFormat, ConfigKey, DEFAULT_NAMESPACE, md5_of};
 use roster_ops::configs::{compare::compare, syntax};
 use roster_process::terminal::say;
-use serde_json::{Value, json};
+use roster_schema::{
+    ClusterStatus, ConfigDocument, ConfigReference, ConfigVersion, PublishRequest, PublishResponse,
+    RemoveConfigResponse,
+};
+use serde_json::json;
 
-use super::{ChangeOptions, ConfigNames, comparison, content, read};
-use crate::{ApiArgs, items, text};
+use super::{ChangeOptions, format_diff, query, read};
+use crate::ApiArgs;
 
 #[derive(Args)]
 pub(crate) struct DirectoryArgs {
@@ -55,8 +59,9 @@ impl PlannedChange {
         format!("{}/{}", self.key.group, self.key.id)
     }
 
-    fn names(&self) -> ConfigNames<'_> {
-        ConfigNames::new(&self.key.namespace, &self.key.group, &self.key.id)
+    fn reference(&self) -> ConfigReference {
+        let ConfigKey { namespace, group, id } = self.key.clone();
+        ConfigReference { namespace, group, data_id: id }
     }
 
     /// The verb for this change in the output.
@@ -111,12 +116,12 @@ impl DirectoryArgs {
             groups.insert(group);
         }
         ensure!(!groups.is_empty(), "{} has no group; put each config into a file GROUP/dataId", self.dir.display());
-        let all = self.target.get("/configs", &[("namespace", &self.namespace)]).await?;
-        if items(&all).is_empty() {
+        let all: Vec<ConfigVersion> = self.target.get("/configs", &[("namespace", &self.namespace)]).await?;
+        if all.is_empty() {
             say(format_args!("the namespace {} has no configs yet; check its name", self.namespace));
         }
-        let key = |one: &Value| ConfigKey::new(&self.namespace, &text(one, "group"), &text(one, "dataId")).ok();
-        let known: BTreeMap<ConfigKey, &Value> = items(&all).iter().filter_map(|one| Some((key(one)?, one))).collect();
+        let key = |one: &ConfigVersion| ConfigKey::new(&self.namespace, &one.config.group, &one.config.data_id).ok();
+        let known: BTreeMap<ConfigKey, &ConfigVersion> = all.iter().filter_map(|one| Some((key(one)?, one))).collect();
         for key in
             known.keys().filter(|key| self.prune && groups.contains(key.group.as_str()) && !key.id.starts_with('.'))
         {
@@ -125,9 +130,11 @@ impl DirectoryArgs {
         let mut changes = Vec::new();
         let mut current = SeenContents::new();
         for (key, content) in files {
-            let member = |name| known.get(&key).map(|one| text(one, name)).unwrap_or_default();
-            let format = ConfigFormat::named(&member("format")).unwrap_or_default().or(ConfigFormat::of_file(&key.id));
-            let change = PlannedChange { md5: member("md5"), format, key, content };
+            let version = known.get(&key);
+            let format = version.and_then(|version| ConfigFormat::named(&version.format)).unwrap_or_default();
+            let format = format.or(ConfigFormat::of_file(&key.id));
+            let md5 = version.map(|version| version.md5.to_string()).unwrap_or_default();
+            let change = PlannedChange { md5, format, key, content };
             current.insert(change.path(), change.md5.clone());
             if change.content.as_deref().is_none_or(|content| md5_of(content) != change.md5) {
                 changes.push(change);
@@ -139,7 +146,8 @@ impl DirectoryArgs {
     /// The path in `.roster/` where the last seen MD5s are saved. It is named after the Raft group and the namespace,
     /// so it does not depend on which node is asked.
     async fn seen_file(&self) -> anyhow::Result<PathBuf> {
-        let name = format!("{} {}", text(&self.target.get("/cluster", &[]).await?["raft"], "group"), self.namespace);
+        let cluster: ClusterStatus = self.target.get("/cluster", &[]).await?;
+        let name = format!("{} {}", cluster.raft.member.map(|member| member.group).unwrap_or_default(), self.namespace);
         Ok(self.dir.join(".roster").join(name.replace(|c: char| !c.is_alphanumeric() && c != '.', "-") + ".json"))
     }
 
@@ -151,19 +159,19 @@ impl DirectoryArgs {
         let mut listed = Vec::new();
         for change in &changes {
             let before = match change.md5.as_str() {
-                "" => Value::Null,
-                _ => self.target.get("/configs/content", &change.names().0).await?,
+                "" => ConfigDocument::default(),
+                _ => self.target.get("/configs/content", &change.reference().query()).await?,
             };
-            let lines = compare(content(&before), change.content.as_deref().unwrap_or_default());
+            let diff = compare(&before.content, change.content.as_deref().unwrap_or_default());
             let problem = change.check(false).err().map(|error| error.to_string());
             let warning = problem.as_ref().map(|problem| format!(" ({problem})")).unwrap_or_default();
-            shown.push(format!("{} {}{warning}\n{}", change.action(), change.path(), comparison(&lines)));
-            listed
-                .push(json!({"config": change.path(), "action": change.action(), "lines": lines, "problem": problem}));
+            shown.push(format!("{} {}{warning}\n{}", change.action(), change.path(), format_diff(&diff)));
+            listed.push(
+                json!({"config": change.path(), "action": change.action(), "lines": diff.lines, "problem": problem}),
+            );
         }
         remember(&self.seen_file().await?, &current);
-        self.target
-            .report(&listed.into(), &if shown.is_empty() { "no differences".into() } else { shown.join("\n\n") })?;
+        self.target.report(&listed, &if shown.is_empty() { "no differences".into() } else { shown.join("\n\n") })?;
         Ok(if changes.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     }
 
@@ -193,21 +201,30 @@ impl DirectoryArgs {
             done.push(format!("{}d {}", change.action(), change.path()));
         }
         remember(&file, &current);
-        self.target.report(&json!(done), &if done.is_empty() { "nothing to do".into() } else { done.join("\n") })?;
+        self.target.report(&done, &if done.is_empty() { "nothing to do".into() } else { done.join("\n") })?;
         options
             .wait
-            .until_delivered(&self.target, &changes.iter().map(PlannedChange::names).collect::<Vec<_>>(), None)
+            .until_delivered(&self.target, &changes.iter().map(PlannedChange::reference).collect::<Vec<_>>(), None)
             .await
     }
 
     /// Publishes or removes one config, on the condition that it still has the MD5 that the plan saw. The node skips
     /// the syntax check, which the caller has done.
-    async fn send(&self, change: &PlannedChange, message: &str) -> anyhow::Result<Value> {
-        let Some(content) = &change.content else {
-            let query = change.names().and(&[("expectedMd5", &change.md5), ("message", message)]);
-            return self.target.delete("/configs/content", &query).await;
+    async fn send(&self, change: &PlannedChange, message: &str) -> anyhow::Result<()> {
+        let config = change.reference();
+        let Some(content) = change.content.clone() else {
+            let query = query(&config, &[("expectedMd5", &change.md5), ("message", message)]);
+            return self.target.delete::<RemoveConfigResponse>("/configs/content", &query).await.map(drop);
         };
-        let members = json!({"content": content, "expectedMd5": change.md5, "message": message, "skipCheck": true});
-        self.target.post("/configs/content", &change.names().body(members)).await
+        let expected_md5 = Some((&change.md5).into());
+        let request = PublishRequest {
+            config,
+            content,
+            expected_md5,
+            message: message.into(),
+            skip_check: true,
+            ..Default::default()
+        };
+        self.target.post::<PublishResponse>("/configs/content", &request).await.map(drop)
     }
 }

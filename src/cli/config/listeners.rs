@@ -4,11 +4,11 @@ use std::{collections::BTreeMap, process::ExitCode, time::Duration};
 
 use clap::Args;
 use roster_process::terminal::say;
-use serde_json::Value;
+use roster_schema::{ConfigListenerEntry, ConfigListenerList, ConfigReference};
 use tokio::time::{Instant, sleep};
 
-use super::{ConfigArgs, ConfigNames};
-use crate::{ApiArgs, items, say_missing, table, text};
+use super::ConfigArgs;
+use crate::{ApiArgs, row, say_missing, table};
 
 /// Pause between two questions to the node.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -26,19 +26,19 @@ pub(super) struct WaitOption {
 /// Tracks long-polling clients that were notified of a change. For each address: one of its listeners, and the highest
 /// number of listeners that the address has had.
 #[derive(Default)]
-struct PollingClients(BTreeMap<String, (Value, usize)>);
+struct PollingClients(BTreeMap<String, (ConfigListenerEntry, usize)>);
 
 impl PollingClients {
     /// Records the current listeners, and returns one listener for each address where a notified client has vanished
     /// without polling again. Such a client must not count as having the new content.
-    fn silent(&mut self, all: &[Value]) -> Vec<Value> {
+    fn silent(&mut self, all: &[ConfigListenerEntry]) -> Vec<ConfigListenerEntry> {
         let mut counts = BTreeMap::<String, usize>::new();
         for one in all {
-            *counts.entry(text(one, "address")).or_default() += 1;
+            *counts.entry(one.address.clone()).or_default() += 1;
         }
-        for one in all.iter().filter(|one| one["answered"] == true && one["current"] != true) {
-            let (_, max_count) = self.0.entry(text(one, "address")).or_insert_with(|| (one.clone(), 0));
-            *max_count = counts[&text(one, "address")].max(*max_count);
+        for one in all.iter().filter(|one| one.answered && !one.current) {
+            let (_, max_count) = self.0.entry(one.address.clone()).or_insert_with(|| (one.clone(), 0));
+            *max_count = counts[&one.address].max(*max_count);
         }
         let missing = self.0.iter().filter(|(address, (_, max_count))| counts.get(*address) < Some(max_count));
         missing.map(|(_, (one, _))| one.clone()).collect()
@@ -52,7 +52,7 @@ impl WaitOption {
     pub(super) async fn until_delivered(
         &self,
         target: &ApiArgs,
-        configs: &[ConfigNames<'_>],
+        configs: &[ConfigReference],
         published: Option<&str>,
     ) -> anyhow::Result<ExitCode> {
         let deadline = Instant::now() + self.timeout;
@@ -61,15 +61,15 @@ impl WaitOption {
             Vec::from_iter(configs.iter().filter(|_| self.wait).map(|one| (one, PollingClients::default())));
         while !pending.is_empty() {
             for (names, mut polling) in std::mem::take(&mut pending) {
-                let [.., (_, name)] = names.0;
-                let answer = target.get("/configs/listeners", &names.0).await?;
-                let all = items(&answer["listeners"]);
+                let name = &names.data_id;
+                let answer: ConfigListenerList = target.get("/configs/listeners", &names.query()).await?;
+                let all = &answer.listeners;
                 let silent = polling.silent(all);
-                let behind: Vec<&Value> = all.iter().filter(|one| one["current"] != true).chain(&silent).collect();
-                if behind.is_empty() && items(&answer["silentNodes"]).is_empty() {
+                let behind: Vec<_> = all.iter().filter(|one| !one.current).chain(&silent).collect();
+                if behind.is_empty() && answer.silent_nodes.is_empty() {
                     say(format_args!("{name}: {0} of {0} listeners have their content", all.len()));
                     if let Some(md5) = published {
-                        let count = all.iter().filter(|one| one["md5"] == md5).count();
+                        let count = all.iter().filter(|one| one.md5 == md5).count();
                         if count < all.len() {
                             say(format_args!("{name}: the new content is for {count} of them"));
                         }
@@ -85,7 +85,7 @@ impl WaitOption {
                     ));
                     code = ExitCode::FAILURE;
                 }
-                say_missing(&answer);
+                say_missing(&answer.silent_nodes, &answer.down_nodes);
             }
             sleep(PAUSE).await;
         }
@@ -94,12 +94,11 @@ impl WaitOption {
 }
 
 /// Formats listeners as a table, with whether each has the current content.
-fn format_listeners<'a>(listeners: impl Iterator<Item = &'a Value>) -> String {
+fn format_listeners<'a>(listeners: impl Iterator<Item = &'a ConfigListenerEntry>) -> String {
     let mut table = table(&["ADDRESS", "APP", "SDK", "TAG", "NODE", "MD5", "CONTENT"]);
     for one in listeners {
-        let state = if one["current"] == true { "current" } else { "outdated" };
-        let cells = ["address", "app", "agent", "tag", "node", "md5"].map(|name| text(one, name));
-        table.add_row(cells.into_iter().chain([state.to_owned()]));
+        let state = if one.current { "current" } else { "outdated" };
+        table.add_row(row(&[&one.address, &one.app, &one.agent, &one.tag, &one.node, &one.md5, &state]));
     }
     table.to_string()
 }
@@ -107,20 +106,23 @@ fn format_listeners<'a>(listeners: impl Iterator<Item = &'a Value>) -> String {
 /// Runs `roster config listeners`: prints the clients that listen to a config, and whether each has its current
 /// content. Warns if some nodes did not answer.
 pub(super) async fn show(config: &ConfigArgs) -> anyhow::Result<ExitCode> {
-    let answer = config.target.get("/configs/listeners", &config.names().0).await?;
-    say_missing(&answer);
-    config.target.report(&answer, &format_listeners(items(&answer["listeners"]).iter()))
+    let answer: ConfigListenerList = config.target.get("/configs/listeners", &config.reference().query()).await?;
+    say_missing(&answer.silent_nodes, &answer.down_nodes);
+    config.target.report(&answer, &format_listeners(answer.listeners.iter()))
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     #[test]
     fn a_client_that_never_polls_again_does_not_count_as_current() {
-        let one = |current: bool| json!({"address": "127.0.0.1", "current": current, "answered": !current});
+        let one = |current: bool| ConfigListenerEntry {
+            address: "127.0.0.1".into(),
+            current,
+            answered: !current,
+            ..Default::default()
+        };
         let mut polling = PollingClients::default();
         assert!(polling.silent(&[one(false), one(false)]).is_empty());
         assert_eq!(polling.silent(&[one(true)]), [one(false)]);

@@ -16,13 +16,16 @@ use std::{
 
 use anyhow::Context;
 use clap::{Args, Subcommand};
+use compact_str::CompactString;
 use listeners::WaitOption;
 use roster_model::{Audience, DEFAULT_GROUP, DEFAULT_NAMESPACE};
 use roster_ops::configs::compare::compare;
-use roster_process::terminal::print;
-use serde_json::{Value, json};
+use roster_schema::{
+    ConfigDocument, ConfigReference, ConfigVersion, ContentDiff, HistoricalVersion, PromoteRequest, PublishRequest,
+    PublishResponse, RemoveConfigResponse, RestoreConfigRequest, RestoreConfigResponse,
+};
 
-use crate::{ApiArgs, items, moment, printable, table, text};
+use crate::{ApiArgs, moment, printable, row, table};
 
 #[derive(Subcommand)]
 pub(super) enum ConfigCommand {
@@ -129,16 +132,16 @@ pub(super) struct SetConfigArgs {
     skip_check: bool,
     /// Change the config only if it has this MD5; "" if it must not exist.
     #[arg(long, value_name = "MD5")]
-    expected: Option<String>,
+    expected: Option<CompactString>,
     /// What the config is for.
     #[arg(long)]
-    description: Option<String>,
+    description: Option<CompactString>,
     /// The application that it belongs to.
     #[arg(long)]
-    app: Option<String>,
+    app: Option<CompactString>,
     /// Up to five words for searches, separated by commas.
     #[arg(long)]
-    tags: Option<String>,
+    tags: Option<CompactString>,
     /// Give the content only to the clients at these addresses, separated by commas.
     #[arg(long, value_name = "IPS", conflicts_with = "tag", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     beta_ips: Option<String>,
@@ -183,68 +186,52 @@ pub(super) struct ListConfigsArgs {
     target: ApiArgs,
 }
 
-/// Namespace, group and name of a config, as the parameters of a request.
-#[derive(Clone, Copy)]
-struct ConfigNames<'a>([(&'static str, &'a str); 3]);
-
-impl<'a> ConfigNames<'a> {
-    fn new(namespace: &'a str, group: &'a str, data_id: &'a str) -> Self {
-        Self([("namespace", namespace), ("group", group), ("dataId", data_id)])
-    }
-
-    /// The names of the config as query parameters, followed by `more`.
-    fn and(self, more: &[(&'static str, &'a str)]) -> Vec<(&'static str, &'a str)> {
-        [&self.0, more].concat()
-    }
-
-    /// Adds the names of the config to the JSON body of a request.
-    fn body(self, mut members: Value) -> Value {
-        for (name, value) in self.0 {
-            members[name] = value.into();
-        }
-        members
-    }
+/// The query that names a config, followed by the parameters `more`.
+fn query<'a>(config: &'a ConfigReference, more: &[(&'static str, &'a str)]) -> Vec<(&'static str, &'a str)> {
+    [&config.query(), more].concat()
 }
 
 impl ConfigArgs {
-    fn names(&self) -> ConfigNames<'_> {
-        ConfigNames::new(&self.namespace, &self.group, &self.data_id)
+    fn reference(&self) -> ConfigReference {
+        ConfigReference {
+            namespace: (&self.namespace).into(),
+            group: (&self.group).into(),
+            data_id: (&self.data_id).into(),
+        }
     }
 
     /// Fetches the version of the config with this `revision`, or else the current one, with its content.
-    async fn version(&self, revision: Option<u64>) -> anyhow::Result<Value> {
+    async fn version(&self, revision: Option<u64>) -> anyhow::Result<ConfigDocument> {
         let revision = revision.map(|revision| revision.to_string()).unwrap_or_default();
-        self.target.get("/configs/content", &self.names().and(&[("revision", &revision)])).await
+        self.target.get("/configs/content", &query(&self.reference(), &[("revision", &revision)])).await
     }
 
-    /// Posts a change of this config with the JSON `members`, prints `done`, and with `--wait` waits for the listeners.
-    async fn post(
+    /// Prints `done` for a new content of this config, and with `--wait` waits until the listeners have it.
+    async fn report_published(
         &self,
-        path: &str,
-        mut members: Value,
+        answer: &PublishResponse,
         change: &ChangeOptions,
         done: &str,
     ) -> anyhow::Result<ExitCode> {
-        members["message"] = change.message.as_str().into();
-        let answer = self.target.post(path, &self.names().body(members)).await?;
-        self.target.report(&answer, done)?;
-        change.wait.until_delivered(&self.target, &[self.names()], answer["md5"].as_str()).await
+        self.target.report(answer, done)?;
+        change.wait.until_delivered(&self.target, &[self.reference()], Some(&answer.md5)).await
     }
 
     /// Removes the config, or only its gray release `gray` unless that is empty, and prints the outcome. It is no error
     /// if there is none. With `--wait` it waits for the listeners.
     async fn remove(&self, gray: &str, change: &ChangeOptions) -> anyhow::Result<ExitCode> {
-        let query = self.names().and(&[("gray", gray), ("message", &change.message)]);
-        let answer = self.target.delete("/configs/content", &query).await?;
+        let config = self.reference();
+        let query = query(&config, &[("gray", gray), ("message", &change.message)]);
+        let answer: RemoveConfigResponse = self.target.delete("/configs/content", &query).await?;
         let name = &self.data_id;
-        let done = match (answer["removed"] == true, gray) {
+        let done = match (answer.removed, gray) {
             (true, "") => format!("removed {name}"),
             (true, _) => format!("stopped the gray release {gray} of {name}"),
             (false, "") => format!("nothing to do: there is no config {name}"),
             (false, _) => format!("nothing to do: {name} has no gray release {gray}"),
         };
         self.target.report(&answer, &done)?;
-        change.wait.until_delivered(&self.target, &[self.names()], None).await
+        change.wait.until_delivered(&self.target, &[config], None).await
     }
 }
 
@@ -261,38 +248,41 @@ pub(super) async fn run(command: ConfigCommand) -> anyhow::Result<ExitCode> {
         ConfigCommand::Get { config, revision } => {
             let version = config.version(revision).await?;
             if config.target.json {
-                print(format_args!("{version}"))?;
-            } else {
-                // Exactly the content, so that a file written from it is the same.
-                std::io::stdout().write_all(content(&version).as_bytes())?;
+                return config.target.report(&version, "");
             }
+            // Exactly the content, so that a file written from it is the same.
+            std::io::stdout().write_all(version.content.as_bytes())?;
             Ok(ExitCode::SUCCESS)
         }
         ConfigCommand::Set(args) => set(*args).await,
         ConfigCommand::Promote(args) => {
             let done = format!("promoted the gray release {}", args.name());
-            args.config.post("/configs/promote", json!({"gray": args.name()}), &args.change, &done).await
+            let message = (&args.change.message).into();
+            let request = PromoteRequest {
+                config: args.config.reference(),
+                gray: args.name().into(),
+                expected_md5: None,
+                replaced_md5: None,
+                message,
+            };
+            let answer = args.config.target.post("/configs/promote", &request).await?;
+            args.config.report_published(&answer, &args.change, &done).await
         }
         ConfigCommand::Stop(args) => args.config.remove(&args.name(), &args.change).await,
         ConfigCommand::Remove { config, change } => config.remove("", &change).await,
         ConfigCommand::List(args) => list(args).await,
-        ConfigCommand::History(config) => {
-            let all = config.target.get("/configs/versions", &config.names().0).await?;
-            show(&config.target, &all, &["FOR", "MESSAGE", "STATE"], |one| {
-                let clients = format!("{} {}", text(one, "gray"), text(one, "grayClients"));
-                vec![if one["gray"] == "" { "all".into() } else { clients }, text(one, "message"), state(one)]
-            })
-        }
+        ConfigCommand::History(config) => history(&config).await,
         ConfigCommand::Compare { config, from, to } => {
-            let before = config.version(Some(from)).await?;
-            let after = config.version(to).await?;
-            let lines = compare(content(&before), content(&after));
-            let shown = if lines.is_empty() { "both have the same content".into() } else { comparison(&lines) };
-            config.target.report(&json!({"lines": lines}), &shown)
+            let diff = compare(&config.version(Some(from)).await?.content, &config.version(to).await?.content);
+            let shown = if diff.hunks.is_empty() { "both have the same content".into() } else { format_diff(&diff) };
+            config.target.report(&diff, &shown)
         }
         ConfigCommand::Restore { config, revision, change } => {
-            let done = format!("{} has the content of revision {revision}", config.data_id);
-            config.post("/configs/restore", json!({"revision": revision}), &change, &done).await
+            let message = (&change.message).into();
+            let request = RestoreConfigRequest { config: config.reference(), revision, expected_md5: None, message };
+            let answer: RestoreConfigResponse = config.target.post("/configs/restore", &request).await?;
+            config.target.report(&answer, &format!("{} has the content of revision {revision}", config.data_id))?;
+            change.wait.until_delivered(&config.target, &[request.config], None).await
         }
         ConfigCommand::Listeners(config) => listeners::show(&config).await,
         ConfigCommand::Diff(directory) => Ok(directory.diff().await.unwrap_or_else(|error| {
@@ -308,20 +298,24 @@ pub(super) async fn run(command: ConfigCommand) -> anyhow::Result<ExitCode> {
 
 /// Runs `roster config set`: publishes a file as the content of a config or of a gray release.
 async fn set(args: SetConfigArgs) -> anyhow::Result<ExitCode> {
-    let SetConfigArgs { config, beta_ips, tag, .. } = &args;
-    let members = json!({
-        "content": read(&args.file)?,
-        "format": args.format.as_deref().unwrap_or_default(),
-        "skipCheck": args.skip_check,
-        "expectedMd5": args.expected,
-        "description": args.description,
-        "app": args.app,
-        "tags": args.tags,
-        "betaIps": beta_ips.as_deref().unwrap_or_default(),
-        "tag": tag.as_deref().unwrap_or_default(),
-    });
+    let SetConfigArgs { config, file, format, skip_check, expected, description, app, tags, beta_ips, tag, change } =
+        args;
     let clients = beta_ips.as_ref().or(tag.as_ref()).map(|clients| format!(" for {clients}")).unwrap_or_default();
-    config.post("/configs/content", members, &args.change, &format!("set {}{clients}", config.data_id)).await
+    let request = PublishRequest {
+        config: config.reference(),
+        content: read(&file)?,
+        format: format.unwrap_or_default().into(),
+        description,
+        app,
+        tags,
+        beta_ips: beta_ips.unwrap_or_default().into(),
+        tag: tag.unwrap_or_default().into(),
+        skip_check,
+        expected_md5: expected,
+        message: (&change.message).into(),
+    };
+    let answer = config.target.post("/configs/content", &request).await?;
+    config.report_published(&answer, &change, &format!("set {}{clients}", config.data_id)).await
 }
 
 /// Runs `roster config list`: prints the configs of a namespace that match all filters.
@@ -332,20 +326,59 @@ async fn list(
     let filters = [("dataId", &data_id), ("group", &group), ("app", &app), ("tags", &tags), ("text", &containing)];
     let mut query: Vec<_> = filters.into_iter().filter_map(|(name, value)| Some((name, value.as_deref()?))).collect();
     query.push(("namespace", &namespace));
-    let all = target.get("/configs", &query).await?;
-    show(&target, &all, &["GROUP", "DATA ID", "APP"], |one| {
-        ["group", "dataId", "app"].map(|name| text(one, name)).into()
-    })
+    let all: Vec<ConfigVersion> = target.get("/configs", &query).await?;
+    let mut table = table(&[&VERSION_COLUMNS[..], &["GROUP", "DATA ID", "APP"]].concat());
+    for one in &all {
+        table.add_row([version_cells(one), row(&[&one.config.group, &one.config.data_id, &one.app])].concat());
+    }
+    target.report(&all, &table.to_string())
 }
 
-/// The content in the JSON of a config version. Empty if the JSON has none.
-fn content(version: &Value) -> &str {
-    version["content"].as_str().unwrap_or_default()
+/// Runs `roster config history`: prints the versions of a config and of its gray releases.
+async fn history(config: &ConfigArgs) -> anyhow::Result<ExitCode> {
+    let all: Vec<HistoricalVersion> = config.target.get("/configs/versions", &config.reference().query()).await?;
+    let mut table = table(&[&VERSION_COLUMNS[..], &["FOR", "MESSAGE", "STATE"]].concat());
+    for HistoricalVersion { version, current, removed } in &all {
+        let clients =
+            if version.gray.is_empty() { "all".into() } else { format!("{} {}", version.gray, version.gray_clients) };
+        let state = match removed {
+            Some(removal) => format!("removed {} by {} {}", moment(removal.at), removal.by.name(), removal.by.message),
+            None if *current => "current".into(),
+            None => String::new(),
+        };
+        table.add_row([version_cells(version), row(&[&clients, &version.by.message, &state])].concat());
+    }
+    config.target.report(&all, &table.to_string())
 }
 
-/// Joins the lines of a diff into one text, with control characters escaped so that it is safe to print.
-fn comparison(lines: &[String]) -> String {
-    lines.iter().map(|line| printable(line)).collect::<Vec<_>>().join("\n")
+/// The columns with which each table of versions begins.
+const VERSION_COLUMNS: [&str; 5] = ["REVISION", "CHANGED", "BY", "BYTES", "FORMAT"];
+
+/// The cells of a version for [`VERSION_COLUMNS`].
+fn version_cells(version: &ConfigVersion) -> Vec<String> {
+    row(&[&version.revision, &moment(version.changed_at), &version.by.name(), &version.bytes, &version.format])
+}
+
+/// Formats a diff so that it is safe to print. Each hunk begins with its header, and each line with its numbers in both
+/// contents.
+fn format_diff(diff: &ContentDiff) -> String {
+    let all = diff.hunks.iter().flat_map(|hunk| &hunk.lines);
+    let width = all.filter_map(|line| line.before.max(line.after)).max().unwrap_or_default().to_string().len();
+    let number = |number: Option<u32>| number.map(|number| number.to_string()).unwrap_or_default();
+    let mut lines = Vec::new();
+    for hunk in &diff.hunks {
+        lines.push(hunk.header.clone());
+        lines.extend(hunk.lines.iter().map(|line| {
+            format!(
+                "{:>width$} {:>width$} {} {}",
+                number(line.before),
+                number(line.after),
+                line.sign(),
+                printable(&line.text)
+            )
+        }));
+    }
+    lines.join("\n")
 }
 
 /// Reads a text file, or the standard input for `-`.
@@ -358,31 +391,27 @@ fn read(file: &Path) -> anyhow::Result<String> {
     Ok(text)
 }
 
-/// The author of a change: the user, or the client's address if the request was not authenticated.
-fn who(changed: &Value) -> String {
-    let user = text(changed, "user");
-    if user.is_empty() { text(changed, "address") } else { user }
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-/// The column `STATE` in the history of a config: `current`, or when, by whom and why the version was removed. Empty
-/// for a version that was replaced.
-fn state(version: &Value) -> String {
-    let removal = &version["removed"];
-    match removal["at"].as_u64() {
-        Some(at) => format!("removed {} by {} {}", moment(at), who(removal), text(removal, "message")),
-        None if version["current"] == true => "current".into(),
-        None => String::new(),
+    #[test]
+    fn a_diff_has_line_numbers_and_separates_its_hunks() {
+        let before: String = (1..=12).map(|line| format!("k{line}\n")).collect();
+        let shown = format_diff(&compare(&before, &before.replace("k1\n", "").replace("k12", "x")));
+        let expected = [
+            "@@ -1,4 +1,3 @@",
+            " 1    - k1",
+            " 2  1   k2",
+            " 3  2   k3",
+            " 4  3   k4",
+            "@@ -9,4 +8,4 @@",
+            " 9  8   k9",
+            "10  9   k10",
+            "11 10   k11",
+            "12    - k12",
+            "   11 + x",
+        ];
+        assert_eq!(shown.lines().collect::<Vec<_>>(), expected);
     }
-}
-
-/// Prints versions of configs as a table. The common columns are followed by the headings `last`, whose values `cells`
-/// returns for each row.
-fn show(target: &ApiArgs, all: &Value, last: &[&str], cells: fn(&Value) -> Vec<String>) -> anyhow::Result<ExitCode> {
-    let mut table = table(&[&["REVISION", "CHANGED", "BY", "BYTES", "FORMAT"], last].concat());
-    for one in items(all) {
-        let changed = moment(one["changedAt"].as_u64().unwrap_or_default());
-        let known = [one["revision"].to_string(), changed, who(one), one["bytes"].to_string(), text(one, "format")];
-        table.add_row(known.into_iter().chain(cells(one)));
-    }
-    target.report(all, &table.to_string())
 }

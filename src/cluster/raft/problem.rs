@@ -55,71 +55,37 @@ impl GroupProblem {
     /// Tells an operator in `language` what is wrong, without the advice.
     pub fn description(&self, language: Language) -> String {
         match self {
-            Self::Diverged => phrase!(
-                language,
-                "the persistent data of this node differs from that of the majority, perhaps because a member was rolled back",
-                "此节点的持久数据与多数节点不一致，可能是某个成员的数据被回滚了"
-            ),
+            Self::Diverged => phrase!(language, "persistent-data-node-differs"),
             Self::StatesDiffer(nodes) => {
                 let nodes = nodes.join(", ");
-                phrase!(
-                    language,
-                    "the persistent data of this node differs from that of {nodes}",
-                    "此节点的持久数据与 {nodes} 不一致"
-                )
+                phrase!(language, "the-persistent-data-of-this-node-differs", nodes)
             }
             Self::SeparateCluster(nodes) => {
                 let nodes = nodes.join(", ");
-                phrase!(
-                    language,
-                    "this node belongs to another cluster than {nodes}, because it was restored, recovered or started alone",
-                    "此节点与 {nodes} 不属于同一个集群，因为它曾被单独还原、恢复或启动"
-                )
+                phrase!(language, "node-belongs-another-cluster", nodes)
             }
-            Self::AddressChanged { stored, current } => phrase!(
-                language,
-                "the cluster has stored the address {stored} for the node that is at {current} now",
-                "集群为现在位于 {current} 的节点保存的地址是 {stored}"
-            ),
+            Self::AddressChanged { stored, current } => {
+                phrase!(language, "cluster-stored-address-node", stored, current)
+            }
             Self::ForeignNodes(nodes) => {
                 let nodes = nodes.join(", ");
-                phrase!(
-                    language,
-                    "these nodes answer as another cluster, because they were restored, recovered or started alone: {nodes}",
-                    "这些节点属于另一个集群，因为它们曾被单独还原、恢复或启动：{nodes}"
-                )
+                phrase!(language, "nodes-answer-another-cluster", nodes)
             }
             Self::LostDisks(nodes) => {
                 let nodes = nodes.join(", ");
-                phrase!(
-                    language,
-                    "there is no quorum, and these members have lost their data directories: {nodes}",
-                    "未达到法定人数，且这些成员丢失了数据目录：{nodes}"
-                )
+                phrase!(language, "there-no-quorum-members", nodes)
             }
             Self::DiskNearlyFull(bytes) => {
                 let free = bytes >> 20;
-                phrase!(
-                    language,
-                    "the disk of the data directory is nearly full: {free} MiB are free",
-                    "数据目录所在的磁盘快满了：剩余 {free} MiB"
-                )
+                phrase!(language, "disk-data-directory-nearly", free)
             }
             Self::NoQuorum(nodes) => {
                 let nodes = nodes.join(", ");
-                phrase!(
-                    language,
-                    "there is no quorum, because these members do not take part: {nodes}",
-                    "未达到法定人数，因为这些成员没有参与：{nodes}"
-                )
+                phrase!(language, "there-no-quorum-members-do", nodes)
             }
             Self::Quarantine(path) => {
                 let path = path.display();
-                phrase!(
-                    language,
-                    "rolled-back or damaged data was set aside in {path}",
-                    "被回滚或损坏的数据已移至 {path}"
-                )
+                phrase!(language, "rolled-back-or-damaged", path)
             }
         }
     }
@@ -127,46 +93,14 @@ impl GroupProblem {
     /// Tells an operator in `language` how to solve the problem. The advice never destroys data.
     pub fn advice(&self, language: Language) -> String {
         match self {
-            Self::Diverged => phrase!(
-                language,
-                "Only this node may have some changes: save them with `roster cluster backup`. Then stop it, rename its data directory, and let it join again.",
-                "某些变更可能只存在于此节点：请用 `roster cluster backup` 保存。然后停止它，重命名其数据目录，并让它重新加入。"
-            ),
-            Self::StatesDiffer(_) => phrase!(
-                language,
-                "Start all members, so that a majority decides. If there is none, back up each node, and use `roster cluster recover` on the right one.",
-                "请启动所有成员，由多数节点决定。如果没有多数，请备份每个节点，并在正确的节点上使用 `roster cluster recover`。"
-            ),
-            Self::ForeignNodes(_) | Self::SeparateCluster(_) => phrase!(
-                language,
-                "Choose the cluster whose data you keep. Stop all other nodes. Then rename their data directories, and start them with `peers` or `join`. If you want separate clusters, correct `peers` or `join`.",
-                "请选择要保留数据的集群。先停止所有其他节点，再重命名其数据目录，并用 `peers` 或 `join` 启动它们。如果确实需要多个集群，请更正 `peers` 或 `join`。"
-            ),
-            Self::AddressChanged { stored, current } => phrase!(
-                language,
-                "If other nodes can reach it at {stored}, start it with `--advertise {stored}`. If the other members have a leader, use `roster cluster remove {stored}` and let it join with a new data directory. Otherwise stop it and run `roster cluster recover --data DIR --advertise {current}`, on one node only.",
-                "如果其他节点能通过 {stored} 访问它，请用 `--advertise {stored}` 启动。如果其他成员有主节点，请使用 `roster cluster remove {stored}`，再让它以新的数据目录加入。否则请停止它，并仅在一个节点上运行 `roster cluster recover --data DIR --advertise {current}`。"
-            ),
-            Self::LostDisks(_) => phrase!(
-                language,
-                "Start all members that have their data, and check that the disks of the others are mounted. If most disks are gone, use `roster cluster recover` on one node that has its data.",
-                "请启动所有仍有数据的成员，并检查其他成员的磁盘是否已挂载。如果多数磁盘已丢失，请在一个仍有数据的节点上使用 `roster cluster recover`。"
-            ),
-            Self::DiskNearlyFull(_) => phrase!(
-                language,
-                "Free some space outside of the data directory. With a full disk, the node stops voting until it is restarted.",
-                "请释放数据目录之外的空间。磁盘写满后，节点在重启前不再投票。"
-            ),
-            Self::NoQuorum(_) => phrase!(
-                language,
-                "Start them, or repair the network. Only if they are lost for good, use `roster cluster recover` on one remaining node.",
-                "请启动它们或修复网络。只有在它们永久丢失时，才在一个剩余节点上使用 `roster cluster recover`。"
-            ),
-            Self::Quarantine(_) => phrase!(
-                language,
-                "The node does not need it. Move it to an archive when you have checked that no data is missing.",
-                "节点不再需要它。确认没有数据丢失后，请将其移走归档。"
-            ),
+            Self::Diverged => phrase!(language, "only-node-may-some"),
+            Self::StatesDiffer(_) => phrase!(language, "start-all-members-majority"),
+            Self::ForeignNodes(_) | Self::SeparateCluster(_) => phrase!(language, "choose-cluster-whose-data"),
+            Self::AddressChanged { stored, current } => phrase!(language, "if-other-nodes-can", stored, current),
+            Self::LostDisks(_) => phrase!(language, "start-all-members-their"),
+            Self::DiskNearlyFull(_) => phrase!(language, "free-some-space-outside"),
+            Self::NoQuorum(_) => phrase!(language, "start-them-or-repair"),
+            Self::Quarantine(_) => phrase!(language, "node-does-not-need"),
         }
     }
 }

@@ -34,13 +34,14 @@ function drawMarks(figure, { ctx, bbox, valToPos }) {
 function create(figure, area) {
   const clock = (options) => new Intl.DateTimeFormat(document.documentElement.lang, { hour: "2-digit", minute: "2-digit", hourCycle: "h23", ...options });
   const [minute, second] = [clock(), clock({ second: "2-digit" })];
-  const axis = { stroke: () => color("--quiet"), grid: { stroke: () => color("--line"), width: 1 }, ticks: { show: false } };
+  const axis = { font: "11px system-ui, sans-serif", stroke: () => color("--quiet"), grid: { stroke: () => color("--line"), width: 1 }, ticks: { show: false } };
   const labels = [...figure.querySelectorAll("details thead th")].map((head) => head.textContent);
   const series = labels.slice(1).map((label, place) => ({
     label,
     stroke: () => color(COLORS[place]),
-    fill: place > 0 ? () => color("--good-ground") : undefined,
-    width: place > 0 ? 1.5 : 3,
+    fill: place === labels.length - 2 ? () => `${color(COLORS[place])}1f` : undefined,
+    width: 2,
+    value: (plot, value, index, cursor) => (cursor === null ? plot.data[index].findLast((one) => one !== null) : value)?.toLocaleString("en") ?? "–",
     paths: uPlot.paths.stepped({ align: 1 }),
     // A value between two gaps has no line.
     points: { show: (plot, index) => plot.data[index].includes(null), size: 5 },
@@ -55,10 +56,11 @@ function create(figure, area) {
     height: HEIGHT,
     cursor: { y: false, drag: { x: false } },
     scales: { x: { range: period }, y: { range: (_, low, high) => [0, Math.max(1, high * 1.1)] } },
-    series: [{ label: labels[0], value: (_, at) => (at === null ? "--" : second.format(at * 1000)) }, ...series],
+    // Unless the pointer is over the graph, the legend has the newest values.
+    series: [{ label: labels[0], value: (plot, at) => second.format((at ?? plot.data[0].at(-1) ?? Date.now() / 1000) * 1000) }, ...series],
     axes: [
       { ...axis, size: 26, space: 80, values: (_, all, axis, space, step) => all.map((at) => (step < 60 ? second : minute).format(at * 1000)) },
-      { ...axis, size: 60, incrs: [0, 1, 2, 3, 4, 5, 6].flatMap((power) => [1, 2, 5].map((step) => step * 10 ** power)) },
+      { ...axis, size: 52, incrs: [0, 1, 2, 3, 4, 5, 6].flatMap((power) => [1, 2, 5].map((step) => step * 10 ** power)) },
     ],
     hooks: { draw: [(plot) => drawMarks(figure, plot)] },
   };

@@ -175,7 +175,7 @@ impl Configs {
 
     /// The version of a config that a client gets: the first gray release whose audience includes the client, or else
     /// the normal config. `None` if neither exists.
-    pub(crate) fn served(&self, key: &ConfigKey, client: &Recipient) -> Option<&Config> {
+    pub fn served(&self, key: &ConfigKey, client: &Recipient) -> Option<&Config> {
         self.gray_releases(key).find(|config| config.audience.includes(client)).or_else(|| self.get(key, ""))
     }
 

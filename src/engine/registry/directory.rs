@@ -19,12 +19,12 @@ pub(super) struct GroupEntry {
     pub(super) listed: usize,
 }
 
-type NamespaceEntry = BTreeMap<CompactString, GroupEntry>;
+type NamespaceGroups = BTreeMap<CompactString, GroupEntry>;
 
 /// Services by namespace, group and name, in order.
 #[derive(Debug, Default)]
 pub(super) struct Directory {
-    namespaces: BTreeMap<CompactString, NamespaceEntry>,
+    namespaces: BTreeMap<CompactString, NamespaceGroups>,
 }
 
 impl Directory {
@@ -89,7 +89,7 @@ impl Directory {
     }
 
     /// The groups of a namespace, by name.
-    pub(super) fn groups(&self, namespace: &str) -> Option<&NamespaceEntry> {
+    pub(super) fn groups(&self, namespace: &str) -> Option<&NamespaceGroups> {
         self.namespaces.get(namespace)
     }
 

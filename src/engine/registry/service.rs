@@ -247,6 +247,12 @@ impl ServiceView {
         replaced
     }
 
+    /// The number of ephemeral instances that are imported from `origin`, or for `None` registered in this cluster.
+    pub fn ephemeral_instances_from(&self, origin: Option<&str>) -> usize {
+        let from_there = self.publications.values().filter(|by| by.client.id.origin() == origin);
+        from_there.filter(|by| !by.client.id.is_persistent()).map(|by| by.instances().len()).sum()
+    }
+
     /// The number of published instances, without those imported from linked sites. Other imports count.
     pub fn local_instances(&self) -> usize {
         self.instances - self.site_imports as usize

@@ -57,31 +57,19 @@ pub fn answer(asked: &ExplainScope, timeline: &Timeline, now: &BTreeMap<Instance
     let gone = missing.into_iter().map(|(place, InstanceEnd { at, why })| {
         let place = describe(language, place);
         let at = time(*at);
-        let missing = phrase!(language, "{place} is missing since {at}.", "{place} 自 {at} 起缺失。");
+        let missing = phrase!(language, "missing-since", place, at);
         match why {
             InstanceEndReason::Ended(cause) => language.join(&[missing, timeline.describe_end(cause)]),
             InstanceEndReason::Forgotten(home) => {
-                let why = phrase!(
-                    language,
-                    "Its node {home} restarted, and its client did not come back.",
-                    "它所在的节点 {home} 重启，而它的客户端没有重新连接。"
-                );
+                let why = phrase!(language, "node-restarted-client-did", home);
                 language.join(&[missing, why])
             }
-            InstanceEndReason::Unknown => phrase!(
-                language,
-                "{place} is missing. It was registered at {at}, and no node knows how it ended.",
-                "{place} 缺失。它于 {at} 注册，没有节点知道它如何结束。"
-            ),
+            InstanceEndReason::Unknown => phrase!(language, "missing-registered-no-node", place, at),
         }
     });
     let here = now.iter().map(|(place, shown)| {
-        let origin =
-            shown.origin.as_ref().map(|origin| phrase!(language, "Its origin is {origin}.", "它的来源是 {origin}。"));
-        let stale = shown
-            .stale_since
-            .map(time)
-            .map(|at| phrase!(language, "That list is stale since {at}.", "该列表自 {at} 起已过时。"));
+        let origin = shown.origin.as_ref().map(|origin| phrase!(language, "origin", origin));
+        let stale = shown.stale_since.map(time).map(|at| phrase!(language, "list-stale-since", at));
         let reserve = shown.reserve.as_deref().map(|site| super::sentence::describe_failover(language, Some(site)));
         language.join(
             &[state(timeline, place, shown)].into_iter().chain(origin).chain(stale).chain(reserve).collect::<Vec<_>>(),
@@ -91,7 +79,7 @@ pub fn answer(asked: &ExplainScope, timeline: &Timeline, now: &BTreeMap<Instance
     if all.len() > DESCRIBED {
         let more = all.len() - DESCRIBED;
         all.truncate(DESCRIBED);
-        all.push(phrase!(language, "{more} more instances are not described here.", "另有 {more} 个实例未在此描述。"));
+        all.push(phrase!(language, "more-instances-not-described", more));
     }
     if all.is_empty() {
         all.push(unknown(language, asked));
@@ -105,21 +93,10 @@ fn describe(language: Language, (service, address): &InstanceKey) -> String {
     let cluster = &address.cluster;
     let address = address.host_port();
     let cluster = if cluster == DEFAULT_CLUSTER { String::new() } else { format!(" ({cluster})") };
-    let group = if group == DEFAULT_GROUP {
-        String::new()
-    } else {
-        phrase!(language, " in group {group}", "（分组 {group}）")
-    };
-    let namespace = if namespace == DEFAULT_NAMESPACE {
-        String::new()
-    } else {
-        phrase!(language, " of namespace {namespace}", "（命名空间 {namespace}）")
-    };
-    phrase!(
-        language,
-        "{address}{cluster} of {name}{group}{namespace}",
-        "服务 {name}{group}{namespace}的 {address}{cluster}"
-    )
+    let group = if group == DEFAULT_GROUP { String::new() } else { phrase!(language, "group", group) };
+    let namespace =
+        if namespace == DEFAULT_NAMESPACE { String::new() } else { phrase!(language, "namespace", namespace) };
+    phrase!(language, "instance-of-service", address, cluster, name, group, namespace)
 }
 
 /// Describes the state of a registered instance (disabled, unhealthy, leased, without weight, or healthy), with the
@@ -133,13 +110,12 @@ fn state(timeline: &Timeline, place: &InstanceKey, shown: &InstanceState) -> Str
     // The beginning of the sentence, and what happened last that explains it.
     let explained = |state: String, is_wanted: fn(&EventKind) -> bool| {
         let last = timeline.moments.iter().rev().filter(of_it).find(|moment| is_wanted(&moment.kind));
-        let Some(last) = last else { return phrase!(language, "{state}.", "{state}。") };
+        let Some(last) = last else { return phrase!(language, "state", state) };
         let at = time(last.clock());
-        language.join(&[phrase!(language, "{state} since {at}.", "{state}，自 {at} 起。"), timeline.describe(last)])
+        language.join(&[phrase!(language, "state-since", state, at), timeline.describe(last)])
     };
     if !shown.enabled {
-        let hidden =
-            phrase!(language, "{name} is registered, but lists do not have it", "{name} 已注册，但列表中没有它");
+        let hidden = phrase!(language, "registered-but-lists-do", name);
         explained(hidden, |kind| match kind {
             EventKind::Drained { at: Some(_), .. } => true,
             EventKind::Set { value: Some(value), .. } | EventKind::Inherited(value) => value.enabled == Some(false),
@@ -147,19 +123,13 @@ fn state(timeline: &Timeline, place: &InstanceKey, shown: &InstanceState) -> Str
             _ => false,
         })
     } else if !shown.healthy {
-        explained(phrase!(language, "{name} is unhealthy", "{name} 不健康"), |kind| {
+        explained(phrase!(language, "unhealthy", name), |kind| {
             matches!(kind, EventKind::Health { healthy: false, .. } | EventKind::Checked { healthy: false, .. })
         })
     } else if shown.is_held {
-        explained(phrase!(language, "{name} is held", "{name} 被暂时保留"), |kind| {
-            matches!(kind, EventKind::Held { .. })
-        })
+        explained(phrase!(language, "held", name), |kind| matches!(kind, EventKind::Held { .. }))
     } else if shown.weight <= 0.0 {
-        let idle = phrase!(
-            language,
-            "{name} is registered, but gets no calls because its weight is 0",
-            "{name} 已注册，但权重为 0，因此不会被调用"
-        );
+        let idle = phrase!(language, "registered-but-gets-no", name);
         explained(idle, |kind| match kind {
             EventKind::Set { value: Some(value), .. } | EventKind::Inherited(value) => value.weight.is_some(),
             EventKind::Changed { changes, .. } => changes.weight.is_some(),
@@ -169,12 +139,8 @@ fn state(timeline: &Timeline, place: &InstanceKey, shown: &InstanceState) -> Str
         let is_registration = |moment: &&TimelineEvent| matches!(moment.kind, EventKind::Registered { .. });
         let noted = || timeline.moments.iter().rev().filter(of_it).find(is_registration).map(TimelineEvent::clock);
         match shown.since.or_else(noted).map(time) {
-            Some(since) => phrase!(
-                language,
-                "{name} is registered and healthy. It was registered at {since}.",
-                "{name} 已注册且健康，注册于 {since}。"
-            ),
-            None => phrase!(language, "{name} is registered and healthy.", "{name} 已注册且健康。"),
+            Some(since) => phrase!(language, "registered-and-healthy-since", name, since),
+            None => phrase!(language, "registered-healthy", name),
         }
     }
 }
@@ -183,26 +149,14 @@ fn state(timeline: &Timeline, place: &InstanceKey, shown: &InstanceState) -> Str
 fn unknown(language: Language, asked: &ExplainScope) -> String {
     let since = time(asked.begins);
     let name = asked.service.as_ref().map(|service| &service.name);
-    let of = name.map(|name| phrase!(language, " of {name}", "服务 {name} 的")).unwrap_or_default();
+    let of = name.map(|name| phrase!(language, "of-service", name)).unwrap_or_default();
     match (&asked.ip, asked.port) {
         (Some(ip), Some(port)) => {
             let address = HostPort { host: ip.clone(), port };
-            phrase!(
-                language,
-                "No instance {address}{of} is registered, and none was since {since}.",
-                "{of}实例 {address} 未注册，自 {since} 以来也没有注册过。"
-            )
+            phrase!(language, "no-instance-at-address", address, of, since)
         }
-        (Some(ip), None) => phrase!(
-            language,
-            "No instance on {ip}{of} is registered, and none was since {since}.",
-            "{ip} 上没有注册{of}实例，自 {since} 以来也没有。"
-        ),
-        (None, _) => phrase!(
-            language,
-            "No instance{of} is registered, and none was since {since}.",
-            "没有注册{of}实例，自 {since} 以来也没有。"
-        ),
+        (Some(ip), None) => phrase!(language, "no-instance-on-host", ip, of, since),
+        (None, _) => phrase!(language, "no-instance", of, since),
     }
 }
 

@@ -23,9 +23,9 @@ pub fn span(language: Language, millis: Millis) -> String {
     let seconds = (millis + 500) / 1_000;
     let minutes = millis / 60_000;
     match millis {
-        0..1_000 => phrase!(language, "{millis} ms", "{millis} 毫秒"),
-        1_000..120_000 => phrase!(language, "{seconds} s", "{seconds} 秒"),
-        _ => phrase!(language, "{minutes} min", "{minutes} 分钟"),
+        0..1_000 => phrase!(language, "milliseconds", millis),
+        1_000..120_000 => phrase!(language, "seconds", seconds),
+        _ => phrase!(language, "minutes", minutes),
     }
 }
 
@@ -33,11 +33,11 @@ pub fn span(language: Language, millis: Millis) -> String {
 fn client(language: Language, client: &ClientId) -> String {
     let (host, port) = client.host_port();
     if let Some(origin) = client.origin() {
-        phrase!(language, "the origin {origin}", "来源 {origin}")
+        phrase!(language, "the-origin", origin)
     } else if client.is_address() {
-        phrase!(language, "a client over HTTP", "一个 HTTP 客户端")
+        phrase!(language, "client-over-http")
     } else {
-        phrase!(language, "the client {host}:{port}", "客户端 {host}:{port}")
+        phrase!(language, "client", host, port)
     }
 }
 
@@ -49,17 +49,11 @@ impl Timeline {
         let other = moment.other.as_ref().map(|other| client(language, other)).unwrap_or_default();
         match &moment.kind {
             _ if other.is_empty() => {}
-            EventKind::Registered { .. } | EventKind::Changed { .. } => sentences.push(phrase!(
-                language,
-                "This hides the registration of the same address by {other}.",
-                "它覆盖了{other}对同一地址的注册。"
-            )),
+            EventKind::Registered { .. } | EventKind::Changed { .. } => {
+                sentences.push(phrase!(language, "hides-registration-same-address", other));
+            }
             EventKind::Ended { .. } => {
-                sentences.push(phrase!(
-                    language,
-                    "The address is still registered by {other}.",
-                    "该地址仍由{other}注册。"
-                ));
+                sentences.push(phrase!(language, "address-still-registered", other));
             }
             _ => {}
         }
@@ -72,7 +66,7 @@ impl Timeline {
             let late = at.millis().saturating_sub(moment.at.millis());
             if late >= LATE {
                 let late = span(language, late);
-                sentences.push(phrase!(language, "{node} noticed it {late} later.", "{node} 在 {late}后才发现。"));
+                sentences.push(phrase!(language, "noticed-later", node, late));
             }
         }
         language.join(&sentences)
@@ -89,17 +83,17 @@ impl Timeline {
             }
             EventKind::Changed { changes, .. } => {
                 let changes = describe_diff(language, changes);
-                phrase!(language, "It was registered again with {changes}.", "它被重新注册：{changes}。")
+                phrase!(language, "registered-again", changes)
             }
             EventKind::Health { healthy, cause, .. } => describe_health(language, *healthy, cause),
             // Its client did come, so this was only the old registration.
             EventKind::Ended { cause, .. } if moment.other.is_some() => match cause.origin().0 {
                 Cause::LeaseOver(node) => {
                     let node = self.name(*node);
-                    phrase!(language, "{node} was down or cut off.", "{node} 故障或失联。")
+                    phrase!(language, "down-or-cut-off", node)
                 }
                 Cause::ReconnectLeaseOver(_) => {
-                    phrase!(language, "The lease of its former connection ended.", "它先前连接的租约已到期。")
+                    phrase!(language, "lease-former-connection-ended")
                 }
                 _ => self.describe_end(cause),
             },
@@ -109,39 +103,23 @@ impl Timeline {
             EventKind::Checked { healthy, reason, by, .. } => {
                 let by = self.name(*by);
                 if *healthy {
-                    phrase!(
-                        language,
-                        "It is healthy again by the health check of {by}: {reason}.",
-                        "{by} 的健康检查显示它已恢复健康：{reason}。"
-                    )
+                    phrase!(language, "healthy-again-health-check", by, reason)
                 } else {
-                    phrase!(
-                        language,
-                        "It became unhealthy by the health check of {by}: {reason}.",
-                        "{by} 的健康检查显示它不健康：{reason}。"
-                    )
+                    phrase!(language, "became-unhealthy-health-check", by, reason)
                 }
             }
             EventKind::Set { .. } | EventKind::Inherited(_) | EventKind::Drained { .. } | EventKind::Configured(_) => {
                 describe_operation(language, &moment.kind).unwrap_or_default()
             }
-            EventKind::Listed(true) => phrase!(language, "The service appeared.", "服务出现。"),
-            EventKind::Listed(false) => phrase!(
-                language,
-                "The service disappeared, because it had no instances for a while.",
-                "服务消失，因为它有一段时间没有实例。"
-            ),
+            EventKind::Listed(true) => phrase!(language, "service-appeared"),
+            EventKind::Listed(false) => phrase!(language, "service-disappeared-had-no"),
             EventKind::Pushed { .. } | EventKind::Acknowledged { .. } => {
-                phrase!(language, "The list was pushed.", "列表已推送。")
+                phrase!(language, "list-pushed")
             }
             EventKind::Member(address, change) => describe_member_event(language, address, *change, &seen),
-            EventKind::Started => phrase!(language, "{seen} started.", "{seen} 启动。"),
-            EventKind::Stopping => phrase!(language, "{seen} began to stop.", "{seen} 开始停止。"),
-            EventKind::Lost(count) => phrase!(
-                language,
-                "{seen} could not record {count} events, because too much happened at once or its disk failed.",
-                "{seen} 未能记录 {count} 个事件，因为同时发生的事件太多或其磁盘故障。"
-            ),
+            EventKind::Started => phrase!(language, "started", seen),
+            EventKind::Stopping => phrase!(language, "began-stop", seen),
+            EventKind::Lost(count) => phrase!(language, "could-not-record-events", seen, count),
         }
     }
 
@@ -153,26 +131,11 @@ impl Timeline {
             Cause::ReconnectLeaseOver(reason) => describe_close(language, *reason),
             Cause::LeaseOver(node) => {
                 let node = self.name(*node);
-                phrase!(
-                    language,
-                    "Its client was connected to {node}, which stopped or did not answer.",
-                    "它的客户端连接的是 {node}，该节点已停止或没有响应。"
-                )
+                phrase!(language, "client-connected-which-stopped", node)
             }
-            _ => phrase!(
-                language,
-                "Its heartbeat is late, and may be waiting for a node that does not answer.",
-                "它的心跳迟到，可能正在等待一个没有响应的节点。"
-            ),
+            _ => phrase!(language, "heartbeat-late-may-be"),
         };
-        language.join(&[
-            why,
-            phrase!(
-                language,
-                "It stays in the lists for {lease}, so that its client can come back.",
-                "它会在列表中保留 {lease}，以便客户端恢复。"
-            ),
-        ])
+        language.join(&[why, phrase!(language, "stays-lists-client-can", lease)])
     }
 
     /// Says in the timeline's language why a registration ended. For a cause that another node reported, describes the
@@ -180,71 +143,47 @@ impl Timeline {
     pub fn describe_end(&self, cause: &Cause) -> String {
         let language = self.language;
         match cause.origin().0 {
-            Cause::Client => phrase!(language, "Its client deregistered it.", "它的客户端注销了它。"),
+            Cause::Client => phrase!(language, "client-deregistered"),
             Cause::Request(by) => {
                 let Requester { address, user } = &**by;
-                let user = user.as_ref().map(|user| phrase!(language, " by {user}", "用户 {user} "));
+                let user = user.as_ref().map(|user| phrase!(language, "by", user));
                 let user = user.unwrap_or_default();
-                phrase!(
-                    language,
-                    "It was deregistered over HTTP{user} from {address}.",
-                    "{user}从 {address} 通过 HTTP 注销了它。"
-                )
+                phrase!(language, "deregistered-over-http", user, address)
             }
             Cause::Closed(reason) => describe_close(language, *reason),
             Cause::ReconnectLeaseOver(reason) => {
-                let late =
-                    phrase!(language, "It was not registered again during its lease.", "它没有在租约期内重新注册。");
+                let late = phrase!(language, "not-registered-again-during");
                 language.join(&[describe_close(language, *reason), late])
             }
             Cause::Silence(millis) => {
                 let silence = span(language, *millis);
-                phrase!(
-                    language,
-                    "It expired: it sent no heartbeat for {silence}.",
-                    "它已过期：{silence}没有发送心跳。"
-                )
+                phrase!(language, "expired-sent-no-heartbeat", silence)
             }
             Cause::LeaseOver(node) => {
                 let node = self.name(*node);
-                phrase!(
-                    language,
-                    "Its client was connected to {node}, which was down or cut off. It did not come to another node in time.",
-                    "它的客户端连接的是 {node}，该节点故障或失联，而客户端没有及时连接到其他节点。"
-                )
+                phrase!(language, "client-connected-which-down", node)
             }
-            Cause::Replaced => phrase!(
-                language,
-                "Its client had reconnected, and then replaced or ended this registration.",
-                "它的客户端已重新连接，随后替换或结束了此注册。"
-            ),
-            Cause::Unknown => phrase!(language, "Its node does not know it any more.", "它所在的节点已没有它的记录。"),
+            Cause::Replaced => phrase!(language, "client-had-reconnected-then"),
+            Cause::Unknown => phrase!(language, "node-does-not-know"),
             Cause::Committed(by) => {
                 let who = person(language, by.as_deref());
-                phrase!(language, "{who} deregistered it.", "{who}注销了它。")
+                phrase!(language, "deregistered", who)
             }
             Cause::Reported(node, _) => {
                 let node = self.name(*node);
-                phrase!(language, "{node} said that it is gone, and not why.", "{node} 报告它已消失，但没有说明原因。")
+                phrase!(language, "said-gone-not-why", node)
             }
-            Cause::Instead => phrase!(
-                language,
-                "Its client registered something else in its place.",
-                "它的客户端注册了其他内容来代替它。"
-            ),
+            Cause::Instead => phrase!(language, "client-registered-something-else"),
             Cause::Origin(origin) => {
-                phrase!(language, "It is no longer imported from {origin}.", "它不再从 {origin} 导入。")
+                phrase!(language, "no-longer-imported", origin)
             }
-            Cause::Heard | Cause::Loaded => phrase!(language, "It ended.", "它已结束。"),
+            Cause::Heard | Cause::Loaded => phrase!(language, "ended"),
         }
     }
 
     /// The main address of a node, or a description if the node is no longer a member.
     pub fn name(&self, node: NodeId) -> CompactString {
-        let gone = || match self.language {
-            Language::English => "a node that is no member any more",
-            Language::Chinese => "一个已不是成员的节点",
-        };
+        let gone = || phrase!(self.language, "node-no-member-any");
         self.names.get(&node).cloned().unwrap_or_else(|| gone().into())
     }
 }
@@ -252,26 +191,14 @@ impl Timeline {
 /// Describes how many subscribers acknowledged the list after an event, and how long that took.
 fn describe_acks(language: Language, moment: &TimelineEvent, ack_state: AckState) -> String {
     let AckState::Done { at, subscribers, missed } = ack_state else {
-        return phrase!(language, "Some subscribers have not acknowledged the new list.", "部分订阅者尚未确认新列表。");
+        return phrase!(language, "some-subscribers-not-acknowledged");
     };
     let late = span(language, at.millis().saturating_sub(moment.at.millis()));
     let all = subscribers + missed;
     match (subscribers, missed) {
-        (1, 0) => phrase!(
-            language,
-            "The only subscriber had the new list after {late}.",
-            "唯一的订阅者在 {late}后获得了新列表。"
-        ),
-        (_, 0) => phrase!(
-            language,
-            "All {all} subscribers had the new list after {late}.",
-            "全部 {all} 个订阅者在 {late}后获得了新列表。"
-        ),
-        _ => phrase!(
-            language,
-            "{missed} of {all} subscribers left without an ack, or could not get the new list.",
-            "{all} 个订阅者中有 {missed} 个未确认即离开，或无法获得新列表。"
-        ),
+        (1, 0) => phrase!(language, "only-subscriber-had-new", late),
+        (_, 0) => phrase!(language, "all-subscribers-had-new", all, late),
+        _ => phrase!(language, "subscribers-left-without-ack", missed, all),
     }
 }
 
@@ -279,31 +206,23 @@ fn describe_acks(language: Language, moment: &TimelineEvent, ack_state: AckState
 fn describe_registered(language: Language, client: &ClientId, agent: &str, home: &str) -> String {
     let (host, port) = client.host_port();
     let agent = if agent.is_empty() { String::new() } else { format!(" ({agent})") };
-    let home = if home.is_empty() { String::new() } else { phrase!(language, " at {home}", "在 {home} 上") };
+    let home = if home.is_empty() { String::new() } else { phrase!(language, "at", home) };
     if let Some(origin) = client.origin() {
-        phrase!(language, "It was imported from {origin}.", "它从 {origin} 导入。")
+        phrase!(language, "imported", origin)
     } else if client.is_persistent() {
-        phrase!(language, "It was registered as a persistent instance.", "它被注册为持久实例。")
+        phrase!(language, "registered-persistent-instance")
     } else if client.is_address() {
-        phrase!(language, "It was registered over HTTP{home}.", "它通过 HTTP {home}注册。")
+        phrase!(language, "registered-over-http", home)
     } else {
-        phrase!(
-            language,
-            "The client {host}:{port}{agent} registered it{home}.",
-            "客户端 {host}:{port}{agent} {home}注册了它。"
-        )
+        phrase!(language, "client-registered", host, port, agent, home)
     }
 }
 
 /// Describes a failover to a standby site or, for `None`, the failback to the own site.
 pub(super) fn describe_failover(language: Language, site: Option<&str>) -> String {
     match site {
-        Some(site) => phrase!(
-            language,
-            "Callers get the instances of the site {site} instead of the local ones.",
-            "调用方获得站点 {site} 的实例，而不是本地实例。"
-        ),
-        None => phrase!(language, "Callers get the local instances again.", "调用方重新获得本地实例。"),
+        Some(site) => phrase!(language, "callers-get-instances-site", site),
+        None => phrase!(language, "callers-get-local-instances"),
     }
 }
 
@@ -311,77 +230,56 @@ pub(super) fn describe_failover(language: Language, site: Option<&str>) -> Strin
 fn describe_health(language: Language, healthy: bool, cause: &Cause) -> String {
     match cause.origin().0 {
         Cause::Committed(by) => match (person(language, by.as_deref()), healthy) {
-            (who, true) => phrase!(language, "{who} set it as healthy.", "{who}将它设为健康。"),
-            (who, false) => phrase!(language, "{who} set it as unhealthy.", "{who}将它设为不健康。"),
+            (who, true) => phrase!(language, "set-healthy", who),
+            (who, false) => phrase!(language, "set-unhealthy", who),
         },
         Cause::Origin(origin) if healthy => {
-            phrase!(language, "{origin} lists it as healthy.", "{origin} 将它列为健康。")
+            phrase!(language, "lists-healthy", origin)
         }
-        Cause::Origin(origin) => phrase!(language, "{origin} lists it as unhealthy.", "{origin} 将它列为不健康。"),
-        _ if healthy => phrase!(language, "It is healthy again: it sent a heartbeat.", "它恢复健康：收到了心跳。"),
+        Cause::Origin(origin) => phrase!(language, "lists-unhealthy", origin),
+        _ if healthy => phrase!(language, "healthy-again-sent-heartbeat"),
         Cause::Silence(millis) => {
             let silence = span(language, *millis);
-            phrase!(
-                language,
-                "It became unhealthy: it sent no heartbeat for {silence}.",
-                "它变为不健康：{silence}没有发送心跳。"
-            )
+            phrase!(language, "became-unhealthy-sent-no", silence)
         }
-        _ => phrase!(language, "It became unhealthy: its heartbeats were missing.", "它变为不健康：缺少心跳。"),
+        _ => phrase!(language, "became-unhealthy-heartbeats-missing"),
     }
 }
 
 /// Describes why the connection of an instance's client ended.
 fn describe_close(language: Language, reason: CloseReason) -> String {
     match reason {
-        CloseReason::TransportBroke | CloseReason::ProxiedTransportBroke => phrase!(
-            language,
-            "The connection of its client broke: the process was killed or crashed, or the network failed.",
-            "它的客户端连接中断：进程被杀死或崩溃，或者网络故障。"
-        ),
-        CloseReason::TransportEnded | CloseReason::StreamEnded => {
-            phrase!(language, "Its client closed its connection.", "它的客户端关闭了连接。")
+        CloseReason::TransportBroke | CloseReason::ProxiedTransportBroke => {
+            phrase!(language, "connection-client-broke-process")
         }
-        CloseReason::Silent => phrase!(
-            language,
-            "Its client did not respond to a probe, so its connection was closed.",
-            "它的客户端没有响应探测，因此连接被关闭。"
-        ),
-        CloseReason::TooSlow => phrase!(
-            language,
-            "Its client was too slow to read its pushes, so its connection was closed.",
-            "它的客户端读取推送太慢，因此连接被关闭。"
-        ),
-        CloseReason::PermissionsChanged | CloseReason::Reauthorization => phrase!(
-            language,
-            "The permissions of its user changed, so the connection of its client was closed.",
-            "它的用户权限发生变化，因此客户端的连接被关闭。"
-        ),
-        CloseReason::ProxyOutage => phrase!(
-            language,
-            "The connection of its client broke together with others behind the same proxy.",
-            "它的客户端连接与同一代理后的其他连接同时中断。"
-        ),
+        CloseReason::TransportEnded | CloseReason::StreamEnded => {
+            phrase!(language, "client-closed-connection")
+        }
+        CloseReason::Silent => phrase!(language, "client-did-not-respond"),
+        CloseReason::TooSlow => phrase!(language, "client-too-slow-read"),
+        CloseReason::PermissionsChanged | CloseReason::Reauthorization => {
+            phrase!(language, "permissions-user-changed-connection")
+        }
+        CloseReason::ProxyOutage => phrase!(language, "connection-client-broke-together"),
         CloseReason::Moved => {
-            phrase!(language, "Its client was asked to move to another node.", "它的客户端被要求迁移到另一个节点。")
+            phrase!(language, "client-asked-move-another")
         }
         CloseReason::Stalled => {
-            phrase!(language, "The connection of its client stalled, and then ended.", "它的客户端连接停滞，随后中断。")
+            phrase!(language, "connection-client-stalled-then")
         }
-        CloseReason::ShuttingDown => phrase!(language, "Its node stopped.", "它所在的节点已停止。"),
+        CloseReason::ShuttingDown => phrase!(language, "node-stopped"),
         CloseReason::NeverSetUp | CloseReason::Refused => {
-            phrase!(language, "The connection of its client was refused.", "它的客户端连接被拒绝。")
+            phrase!(language, "connection-client-refused")
         }
     }
 }
 
 /// Lists what a repeated registration changed, such as "weight 2 instead of 1, disabled".
 fn describe_diff(language: Language, InstanceDiff { weight, enabled, metadata }: &InstanceDiff) -> String {
-    let weight =
-        weight.map(|(before, now)| phrase!(language, "weight {now} instead of {before}", "权重由 {before} 改为 {now}"));
-    let enabled = enabled.map(|enabled| enabled_word(language, enabled).to_owned());
+    let weight = weight.map(|(before, now)| phrase!(language, "weight-instead", now, before));
+    let enabled = enabled.map(|enabled| enabled_word(language, enabled));
     let keys = metadata.join(", ");
-    let metadata = (!keys.is_empty()).then(|| phrase!(language, "other metadata ({keys})", "元数据变化（{keys}）"));
+    let metadata = (!keys.is_empty()).then(|| phrase!(language, "other-metadata", keys));
     [weight, enabled, metadata].into_iter().flatten().collect::<Vec<_>>().join(", ")
 }
 
@@ -394,20 +292,20 @@ fn seen_by(moment: &TimelineEvent) -> String {
 fn describe_member_event(language: Language, address: &str, change: MemberEvent, seen: &str) -> String {
     match change {
         MemberEvent::Suspect => {
-            phrase!(language, "{seen} did not hear the node {address}.", "{seen} 没有收到节点 {address} 的消息。")
+            phrase!(language, "did-not-hear-node", seen, address)
         }
         MemberEvent::Down => {
-            phrase!(language, "The node {address} was down for {seen}.", "{seen} 认为节点 {address} 已故障。")
+            phrase!(language, "node-down", address, seen)
         }
         MemberEvent::Up => {
-            phrase!(language, "{seen} heard the node {address} again.", "{seen} 重新收到节点 {address} 的消息。")
+            phrase!(language, "heard-node-again", seen, address)
         }
-        MemberEvent::Restarted => phrase!(language, "The node {address} restarted.", "节点 {address} 已重启。"),
+        MemberEvent::Restarted => phrase!(language, "node-restarted", address),
         MemberEvent::Joined => {
-            phrase!(language, "The node {address} joined the cluster.", "节点 {address} 加入了集群。")
+            phrase!(language, "node-joined-cluster", address)
         }
         MemberEvent::Removed => {
-            phrase!(language, "The node {address} was removed from the cluster.", "节点 {address} 已从集群中移除。")
+            phrase!(language, "node-removed-cluster", address)
         }
     }
 }

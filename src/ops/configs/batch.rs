@@ -12,6 +12,7 @@ use roster_model::{
     ChangedBy, Config, ConfigAttributes, ConfigError, ConfigKey, ConfigOperation, DEFAULT_NAMESPACE, Precondition,
     Proposal, RegistryError,
 };
+use roster_schema::{ImportAction, PlannedImport};
 use thiserror::Error;
 
 use crate::Ops;
@@ -51,8 +52,8 @@ pub enum BatchError {
     #[error(transparent)]
     Group(#[from] GroupError),
     /// The target namespace does not exist.
-    #[error("the namespace does not exist; create it first")]
-    NoNamespace,
+    #[error("the namespace {0} does not exist; create it first")]
+    NoNamespace(CompactString),
     /// The request is invalid for this reason.
     #[error("{0}; nothing was changed")]
     Invalid(String),
@@ -97,9 +98,7 @@ impl Ops {
             }
         }
         self.group.catch_up().await?;
-        if namespace != DEFAULT_NAMESPACE && !self.has_namespace(namespace)? {
-            return Err(BatchError::NoNamespace);
-        }
+        self.require_namespace(namespace)?;
         let known = self.all_configs()?;
         let mut report = ImportReport::default();
         let mut new = Vec::new();
@@ -119,6 +118,43 @@ impl Ops {
         report.imported = imported;
         report.conflicts(policy).extend(created_meanwhile);
         Ok(report)
+    }
+
+    /// What [`Ops::import_configs`] would do with each config. Fails if the sender may not write one of them, or if the
+    /// namespace does not exist.
+    pub fn preview_import(
+        &self,
+        principal: &Principal,
+        namespace: &str,
+        configs: &[Config],
+        overwrite: bool,
+    ) -> Result<Vec<PlannedImport>, BatchError> {
+        let known = self.all_configs()?;
+        let mut planned = Vec::new();
+        for Config { key, md5, attributes, content, .. } in configs {
+            principal.authorize(OperationId::PublishConfig, key)?;
+            // Somebody who may only write must not learn whether a guess is the content.
+            let may_read = principal.filter(OperationId::GetConfig, key).is_some();
+            let existing = known.get(key, "").map(|existing| if may_read { existing.md5.as_str() } else { "hidden" });
+            planned.push(PlannedImport {
+                group: key.group.clone(),
+                data_id: key.id.clone(),
+                format: attributes.format.name().into(),
+                bytes: content.len(),
+                action: ImportAction::of(existing, md5, overwrite),
+            });
+        }
+        self.require_namespace(namespace)?;
+        Ok(planned)
+    }
+
+    /// Fails unless the namespace is the default one, or was created.
+    fn require_namespace(&self, namespace: &str) -> Result<(), BatchError> {
+        if namespace == DEFAULT_NAMESPACE || self.has_namespace(namespace)? {
+            Ok(())
+        } else {
+            Err(BatchError::NoNamespace(namespace.into()))
+        }
     }
 
     /// Copies configs into a namespace, without their tags. Each entry of `wanted` has the serial number of the source,

@@ -6,6 +6,7 @@ use compact_str::CompactString;
 use roster_auth::{Authorized, Principal};
 use roster_engine::{acl::OperationId, node::NodeError, registry::HeldContent};
 use roster_model::{ConfigKey, Recipient};
+use roster_schema::{ConfigListenerEntry, ConfigListenerList};
 use roster_wire::proto::operator::{ConfigListener, ConfigListenersAnswer, ConfigListenersRequest};
 
 use crate::{Gathered, Ops};
@@ -42,22 +43,22 @@ fn without_moved(mut all: Vec<(CompactString, ConfigListener)>) -> Vec<(CompactS
 }
 
 impl Ops {
-    /// Gathers the listeners of a config from all nodes, each with whether it has the content that this node would
-    /// serve it.
-    pub async fn config_listeners(
-        &self,
-        key: &Authorized<ConfigKey>,
-    ) -> Result<Gathered<(ConfigListener, bool)>, NodeError> {
+    /// Gathers the listeners of a config from all nodes, each with the version that this node would serve it, and
+    /// whether it has that content. Listeners that lack it come first.
+    pub async fn config_listeners(&self, key: &Authorized<ConfigKey>) -> Result<ConfigListenerList, NodeError> {
         let [namespace, group, data_id] = [&key.namespace, &key.group, &key.id].map(|name| name.to_string());
         let Gathered { entries, silent, down } =
             self.gather_listeners(ConfigListenersRequest { namespace, group, data_id, address: None }).await;
         let configs = self.all_configs()?;
-        let entries = without_moved(entries).into_iter().map(|(node, listener)| {
-            let client = Recipient { address: (&listener.address).into(), tag: (&listener.tag).into() };
-            let is_current = configs.served_md5(key, &client) == listener.md5;
-            (node, (listener, is_current))
-        });
-        Ok(Gathered { entries: entries.collect(), silent, down })
+        let entry = |(node, ConfigListener { address, tag, agent, app, md5, answered, .. })| {
+            let served = configs.served(key, &Recipient { address: (&address).into(), tag: (&tag).into() });
+            let gray = served.map(|config| config.audience.gray_name()).unwrap_or_default();
+            let current = served.map_or("", |config| &config.md5) == md5;
+            ConfigListenerEntry { address, tag, agent, app, gray, md5, current, answered, node }
+        };
+        let mut listeners: Vec<_> = without_moved(entries).into_iter().map(entry).collect();
+        listeners.sort_by(|a, b| (a.current, &a.address).cmp(&(b.current, &b.address)));
+        Ok(ConfigListenerList { listeners, silent_nodes: silent, down_nodes: down })
     }
 
     /// Gathers from all nodes which configs the clients at an IP address listen to, as far as the principal may read

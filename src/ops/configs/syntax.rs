@@ -5,20 +5,8 @@ use quick_xml::{
     events::Event,
 };
 use roster_model::ConfigFormat;
+use roster_schema::SyntaxError;
 use serde::de::IgnoredAny;
-use thiserror::Error;
-
-/// The first mistake in a content.
-#[derive(Debug, PartialEq, Eq, Error)]
-#[error("invalid {format} in line {line}, column {column}: {problem}")]
-pub struct SyntaxError {
-    format: &'static str,
-    /// From 1.
-    line: usize,
-    /// In characters, from 1.
-    column: usize,
-    problem: String,
-}
 
 /// The line and the column of a mistake, and what it is.
 type Mistake = ((usize, usize), String);
@@ -38,7 +26,7 @@ pub fn check(format: ConfigFormat, text: &str) -> Result<(), SyntaxError> {
             .map(drop)
             .map_err(|error| (position(text, error.span().map_or(0, |span| span.start)), error.message().to_owned())),
     };
-    checked.map_err(|((line, column), problem)| SyntaxError { format: format.name(), line, column, problem })
+    checked.map_err(|((line, column), problem)| SyntaxError { format: format.name().into(), line, column, problem })
 }
 
 /// The line and the column, in characters, of a byte offset in `text`. Both count from 1.

@@ -61,11 +61,7 @@ impl Finding {
 /// The finding that the handshake with the member at `address` failed, with `why` as given. The advice is always the
 /// same, and covers the usual causes: a foreign CA, a refused certificate, another secret or cluster name.
 fn of_handshake(language: Language, address: &str, why: &str) -> Finding {
-    let advice = phrase!(
-        language,
-        "All nodes need the same `cluster` and `peer_secret`, and valid certificates from one CA. `roster cert` uses the CA in its --dir, and creates a new one if there is none.",
-        "所有节点需要相同的 `cluster` 和 `peer_secret`，以及由同一 CA 签发的有效证书。`roster cert` 使用 --dir 中的 CA，如果没有则会新建一个。"
-    );
+    let advice = phrase!(language, "all-nodes-need-same");
     Finding::new(true, "handshake_refused", format!("{address} {why}"), advice)
 }
 
@@ -85,13 +81,8 @@ fn of_problem(language: Language, problem: &GroupProblem, group: &Status) -> Fin
 
 /// Reports renewed certificate files that the node has refused. `users` is `clients` or `nodes`.
 fn of_renewal(language: Language, users: &str, why: &str) -> Finding {
-    let problem =
-        phrase!(language, "the new certificate for {users} is refused: {why}", "用于 {users} 的新证书被拒绝：{why}");
-    let advice = phrase!(
-        language,
-        "Correct its files. The node still uses the former certificate, but would not start again.",
-        "请更正证书文件。节点仍在使用旧证书，但将无法再次启动。"
-    );
+    let problem = phrase!(language, "new-certificate-refused", users, why);
+    let advice = phrase!(language, "correct-files-node-still");
     Finding::new(false, "certificate", problem, advice)
 }
 
@@ -99,42 +90,30 @@ fn of_renewal(language: Language, users: &str, why: &str) -> Finding {
 fn of_member(language: Language, member: &MemberDetail) -> Option<Finding> {
     let Peer { address, state, skewed, .. } = &member.peer;
     let silence = member.heard.map_or_else(
-        || phrase!(language, "has never responded", "从未响应"),
+        || phrase!(language, "never-responded"),
         |ago| {
             let seconds = ago / 1_000;
-            phrase!(language, "has not responded for {seconds} s", "已有 {seconds} 秒没有响应")
+            phrase!(language, "not-responded-s", seconds)
         },
     );
     Some(match state {
         MemberState::Down => Finding::new(
             true,
             "node_down",
-            phrase!(language, "{address} is down: it {silence}", "{address} 故障：{silence}"),
-            phrase!(
-                language,
-                "Check that its machine runs and that the other nodes reach its cluster port. If it is gone for good, use `roster cluster remove {address}`.",
-                "检查它的机器是否运行，以及其他节点能否访问它的集群端口。如果它不再回来，请使用 `roster cluster remove {address}`。"
-            ),
+            phrase!(language, "down", address, silence),
+            phrase!(language, "check-machine-runs-other", address),
         ),
         MemberState::Suspect => Finding::new(
             false,
             "node_silent",
             format!("{address} {silence}"),
-            phrase!(
-                language,
-                "Check the network between the nodes, and the load of that machine.",
-                "检查节点之间的网络和那台机器的负载。"
-            ),
+            phrase!(language, "check-network-between-nodes"),
         ),
         MemberState::Up if *skewed => Finding::new(
             false,
             "wrong_clock",
-            phrase!(
-                language,
-                "the clock of {address} differs much from the clock of this node",
-                "{address} 的时钟与本节点相差很大"
-            ),
-            phrase!(language, "Set the clocks of all machines with NTP.", "使用 NTP 同步所有机器的时钟。"),
+            phrase!(language, "clock-differs-much-clock", address),
+            phrase!(language, "set-clocks-all-machines"),
         ),
         MemberState::Up => return None,
     })
@@ -146,28 +125,12 @@ fn of_group(language: Language, group: &Status) -> Option<Finding> {
     let Some(member) = &group.member else {
         let advice = match group.part {
             "broken" if group.problems.contains(&GroupProblem::Diverged) => return None,
-            "broken" => phrase!(
-                language,
-                "If the disk is full or has failed, repair it and restart the node. Keep the data directory (docs/guides/recover.md).",
-                "如果磁盘已满或故障，请修复后重启节点。请保留数据目录（docs/guides/recover.md）。"
-            ),
-            "removed" => phrase!(
-                language,
-                "This node was removed from the cluster. Stop it, or let it join again with `roster cluster join`.",
-                "此节点已从集群中移除。请停止它，或用 `roster cluster join` 重新加入。"
-            ),
-            _ => phrase!(
-                language,
-                "At the first start, all nodes in `peers` must run and reach each other. To join later, a node needs a leader.",
-                "首次启动时，`peers` 中的所有节点必须运行并能互相访问。之后加入则需要有主节点。"
-            ),
+            "broken" => phrase!(language, "if-disk-full-or"),
+            "removed" => phrase!(language, "node-removed-cluster-stop"),
+            _ => phrase!(language, "first-start-all-nodes"),
         };
         let why = &group.why;
-        let problem = phrase!(
-            language,
-            "this node cannot change persistent instances, configs and settings: {why}",
-            "此节点无法修改持久实例、配置和设置：{why}"
-        );
+        let problem = phrase!(language, "node-cannot-change-persistent", why);
         return Some(Finding::new(true, "no_group", problem, advice));
     };
     let silence = if member.role == "leader" { member.quorum_ago } else { member.leader_ago };
@@ -176,16 +139,8 @@ fn of_group(language: Language, group: &Status) -> Option<Finding> {
         Finding::new(
             true,
             "no_leader",
-            phrase!(
-                language,
-                "the cluster has no leader, so persistent instances, configs and settings cannot be changed",
-                "集群没有主节点，因此无法修改持久实例、配置和设置"
-            ),
-            phrase!(
-                language,
-                "A majority of the voters must run and reach each other.",
-                "多数投票节点必须运行并能互相访问。"
-            ),
+            phrase!(language, "cluster-no-leader-persistent"),
+            phrase!(language, "majority-voters-must-run"),
         )
     })
 }
@@ -197,62 +152,28 @@ fn of_bridge(language: Language, report: BridgeReport) -> Option<Finding> {
     let seconds = age / 1_000;
     let why = error.map(|error| format!(": {error}")).unwrap_or_default();
     let (kind, problem) = match (report.is_stale, report.direction) {
-        (true, Direction::Import) => (
-            "origin_stale",
-            phrase!(
-                language,
-                "the list of {origin} is stale, and {seconds} s old{why}",
-                "{origin} 的列表已过时 {seconds} 秒{why}"
-            ),
-        ),
-        (true, Direction::Export) => (
-            "export_fails",
-            phrase!(
-                language,
-                "this node cannot mirror instances to {origin}{why}",
-                "此节点无法将实例镜像到 {origin}{why}"
-            ),
-        ),
+        (true, Direction::Import) => ("origin_stale", phrase!(language, "list-stale-s-old", origin, seconds, why)),
+        (true, Direction::Export) => ("export_fails", phrase!(language, "node-cannot-mirror-instances", origin, why)),
         (false, _) => {
             let first = differences.first()?;
-            (
-                "origin_differs",
-                phrase!(
-                    language,
-                    "{count} things differ from {origin}, such as {first}",
-                    "与 {origin} 有 {count} 处差异，例如 {first}"
-                ),
-            )
+            ("origin_differs", phrase!(language, "things-differ-such", count, origin, first))
         }
     };
     let command = if origin == Origin::NACOS { "roster migrate status" } else { "roster site status" };
-    let advice =
-        phrase!(language, "See `{command}`. The last list stays in use.", "请查看 `{command}`。最后的列表仍在使用。");
+    let advice = phrase!(language, "see-last-list-stays", command);
     Some(Finding::new(report.is_stale, kind, problem, advice))
 }
 
 /// Reports that Nacos keeps outdated exports of Roster's instances until `until`, in milliseconds since 1970.
 fn of_frozen(language: Language, until: Millis) -> Finding {
-    let advice = phrase!(
-        language,
-        "Stop no providers until this ends. Do not disable them in Nacos, because that also hides a provider that returns.",
-        "在此之前不要停止服务提供者。不要在 Nacos 中禁用它们，否则返回的提供者也会被隐藏。"
-    );
+    let advice = phrase!(language, "stop-no-providers-until");
     Finding::new(false, "export_frozen", frozen_notice(language, until), advice)
 }
 
 /// Reports that the callers of `count` services, such as `first`, have failed over to a standby site.
 fn of_failover(language: Language, site: &str, count: usize, first: &str) -> Finding {
-    let problem = phrase!(
-        language,
-        "failover: the callers of {count} services get the site {site} instead of their own, such as those of {first}",
-        "故障转移：{count} 个服务的调用方正在使用站点 {site} 而非本站点，例如 {first}"
-    );
-    let advice = phrase!(
-        language,
-        "Bring back the instances of this site. `roster site status` names the services.",
-        "请恢复本站点的实例。`roster site status` 会列出这些服务。"
-    );
+    let problem = phrase!(language, "failover-callers-services-get", count, site, first);
+    let advice = phrase!(language, "bring-back-instances-site");
     Finding::new(false, "failover", problem, advice)
 }
 
@@ -262,26 +183,11 @@ fn of_version(language: Language, member: &MemberStatus) -> Option<Finding> {
     let (newest, allowed) = member.possible_versions;
     let (problem, advice) = if allowed > version {
         (
-            phrase!(
-                language,
-                "this node is ready for cluster version {allowed}, and the cluster has {version}",
-                "此节点已支持集群版本 {allowed}，而集群版本为 {version}"
-            ),
-            phrase!(language, "Upgrade the other nodes. All members must run.", "请升级其他节点。所有成员都必须运行。"),
+            phrase!(language, "node-ready-cluster-version", allowed, version),
+            phrase!(language, "upgrade-other-nodes-all"),
         )
     } else {
-        (
-            phrase!(
-                language,
-                "max_cluster_version holds this node at cluster version {version}",
-                "max_cluster_version 使此节点保持在集群版本 {version}"
-            ),
-            phrase!(
-                language,
-                "Remove the setting when you need no rollback any more.",
-                "不再需要回滚时，请删除该设置。"
-            ),
-        )
+        (phrase!(language, "max-cluster-version-holds", version), phrase!(language, "remove-setting-when-you"))
     };
     (newest > version).then(|| Finding::new(false, "upgrade_unfinished", problem, advice))
 }
@@ -296,24 +202,12 @@ fn of_awaited(language: Language, service: &Service, views: &Views) -> Finding {
         let app = &subscription.attributes().app;
         if app.is_empty() { ip.to_owned() } else { format!("{ip} ({app})") }
     });
-    let problem = phrase!(
-        language,
-        "clients such as {example} subscribe to {name} in group {group} of namespace {namespace}, but nobody registers it",
-        "{example} 等客户端订阅了命名空间 {namespace} 分组 {group} 中的 {name}，但没有人注册它"
-    );
+    let problem = phrase!(language, "clients-such-subscribe-group", example, name, group, namespace);
     let advice = match views.namesakes(name).find(|other| other.view().instances > 0) {
-        None => phrase!(
-            language,
-            "Start the service, or correct its name in the clients.",
-            "启动该服务，或在客户端中更正它的名称。"
-        ),
+        None => phrase!(language, "start-service-or-correct"),
         Some(other) => {
             let ServiceKey { namespace, group, name } = &*other.key;
-            phrase!(
-                language,
-                "There is a service {name} in group {group} of namespace {namespace}. Set these in the clients or in the service.",
-                "命名空间 {namespace} 的分组 {group} 中有服务 {name}。请在客户端或服务中改为一致的设置。"
-            )
+            phrase!(language, "there-service-group-namespace", name, group, namespace)
         }
     };
     Finding::new(false, "not_registered", problem, advice)
@@ -351,21 +245,9 @@ fn of_failing(language: Language, search: &SearchIndex, views: &Views) -> Vec<Fi
         let ServiceKey { namespace, group, name } = &*found.service;
         let count = found.instances;
         let command = explain_command(&found.service, "");
-        let lost = phrase!(
-            language,
-            "{name} in group {group} of namespace {namespace} lost all its instances",
-            "命名空间 {namespace} 分组 {group} 中的 {name} 丢失了所有实例"
-        );
-        let problem = phrase!(
-            language,
-            "clients call no instance of {name} in group {group} of namespace {namespace}, because all are unhealthy, disabled or without a weight (instances: {count})",
-            "命名空间 {namespace} 分组 {group} 中 {name} 的 {count} 个实例都不可调用：不健康、已禁用或权重为 0"
-        );
-        let advice = phrase!(
-            language,
-            "`{command}` tells why.",
-            "`{command}` 可说明原因。"
-        );
+        let lost = phrase!(language, "group-namespace-lost-all", name, group, namespace);
+        let problem = phrase!(language, "clients-call-no-instance", name, group, namespace, count);
+        let advice = phrase!(language, "tells-why", command);
         Finding::new(true, "none_callable", if count == 0 { lost } else { problem }, advice)
     });
     all.collect()
@@ -380,16 +262,8 @@ fn of_long_name(language: Language, service: &Service) -> Option<Finding> {
     let client = subscriptions.iter().find(|it| it.attributes().sdk() == Sdk::Java)?;
     let ip = client.client.id.host_port().0;
     let agent = &client.attributes().agent;
-    let problem = phrase!(
-        language,
-        "clients such as {ip} ({agent}) cannot keep the list of {name} in group {group} of namespace {namespace} on disk, because the name is too long",
-        "{ip}（{agent}）等客户端无法把命名空间 {namespace} 分组 {group} 中 {name} 的列表保存到磁盘，因为名称太长"
-    );
-    let advice = phrase!(
-        language,
-        "If such a client starts while it reaches no node, it does not find the service. Choose a shorter name.",
-        "如果这样的客户端在无法访问任何节点时启动，就找不到该服务。请使用更短的名称。"
-    );
+    let problem = phrase!(language, "clients-such-cannot-keep", ip, agent, name, group, namespace);
+    let advice = phrase!(language, "if-such-client-starts");
     Some(Finding::new(false, "long_name", problem, advice))
 }
 
@@ -406,53 +280,33 @@ fn of_overload(language: Language, report: &OverloadReport, connections: &[Arc<C
     let describe = |(party, share): &(Party, f64)| {
         let percent = (share * 100.0).round();
         let caller = match party {
-            Party::User(user) => phrase!(language, "user {user}", "用户 {user}"),
+            Party::User(user) => phrase!(language, "user", user),
             Party::Address(source) => source.to_string(),
             Party::Anonymous(source) if *source != Default::default() => {
-                phrase!(language, "new connections from {source}", "来自 {source} 的新连接")
+                phrase!(language, "new-connections", source)
             }
-            Party::Anonymous(_) => phrase!(language, "new connections", "新连接"),
+            Party::Anonymous(_) => phrase!(language, "new-connections-in-list"),
         };
         let own = connections.iter().filter(|connection| connection.load().party.as_ref() == Some(party));
         match own.max_by_key(|connection| connection.load().used).map(|heaviest| host_and_program(heaviest)) {
-            Some((host, program)) => phrase!(
-                language,
-                "{caller} with {percent} %, for example from {host} ({program})",
-                "{caller} 占 {percent} %，例如来自 {host}（{program}）"
-            ),
-            None => phrase!(language, "{caller} with {percent} %", "{caller} 占 {percent} %"),
+            Some((host, program)) => phrase!(language, "caller-share-with-example", caller, percent, host, program),
+            None => phrase!(language, "caller-share", caller, percent),
         }
     };
     let millis = report.delay.as_millis();
     let callers = Vec::from_iter(report.heaviest.iter().map(describe)).join("; ");
-    let problem = phrase!(
-        language,
-        "this node is overloaded, and busy connections wait {millis} ms. Its heaviest callers: {callers}",
-        "此节点过载，繁忙的连接需等待 {millis} 毫秒。负载最高的调用方：{callers}"
-    );
-    let advice = phrase!(
-        language,
-        "Look for a loop of requests in these callers. If their load is normal, give the node more CPU (docs/concepts/overload.md).",
-        "请检查这些调用方是否在循环发送请求。如果负载正常，请为节点增加 CPU（docs/concepts/overload.md）。"
-    );
+    let problem = phrase!(language, "node-overloaded-busy-connections", millis, callers);
+    let advice = phrase!(language, "look-loop-requests-callers");
     Finding::new(false, "overloaded", problem, advice)
 }
 
 /// Reports a client that has never acknowledged a push.
 fn of_ignored_pushes(language: Language, connection: &Connection) -> Finding {
     let (host, program) = host_and_program(connection);
-    let problem = phrase!(
-        language,
-        "the client at {host} ({program}) has never acknowledged a push, so it keeps old lists",
-        "位于 {host} 的客户端（{program}）从未确认推送，因此仍在使用旧列表"
-    );
+    let problem = phrase!(language, "client-never-acknowledged-push", host, program);
     let advice = match Sdk::of(&connection.agent()) {
-        Sdk::Go => phrase!(
-            language,
-            "Upgrade nacos-sdk-go to 2.3.5 or later. Version 2.2.9 drops all pushes, and calls itself v2.2.7.",
-            "请将 nacos-sdk-go 升级到 2.3.5 或更高版本。2.2.9 会丢弃所有推送，且自称 v2.2.7。"
-        ),
-        _ => phrase!(language, "Look for errors in the log of its SDK.", "请在其 SDK 的日志中查找错误。"),
+        Sdk::Go => phrase!(language, "upgrade-nacos-sdk-go"),
+        _ => phrase!(language, "look-errors-log-sdk"),
     };
     Finding::new(true, "pushes_ignored", problem, advice)
 }
@@ -465,12 +319,8 @@ fn of_flapping(language: Language, FlappingInstance { service, address }: Flappi
     Finding::new(
         false,
         "flapping",
-        phrase!(
-            language,
-            "{address} of {name} in group {group} of namespace {namespace} comes and goes all the time",
-            "命名空间 {namespace} 分组 {group} 中 {name} 的实例 {address} 反复出现和消失"
-        ),
-        phrase!(language, "`{command}` tells why.", "`{command}` 可说明原因。"),
+        phrase!(language, "group-namespace-comes-goes", address, name, group, namespace),
+        phrase!(language, "tells-why", command),
     )
 }
 
@@ -483,16 +333,8 @@ fn of_refusal(language: Language, now: Millis, refusal: &Refusal) -> Option<Find
         Finding::new(
             false,
             "refused",
-            phrase!(
-                language,
-                "requests of {from} for {operation} on {target} were refused (count: {count}): {why}",
-                "来自 {from} 的 {count} 个请求（{operation}，{target}）被拒绝：{why}"
-            ),
-            phrase!(
-                language,
-                "Give the client a user with this permission (docs/guides/authentication.md), or stop it.",
-                "为客户端配置具有此权限的用户（docs/guides/authentication.md），或停止该客户端。"
-            ),
+            phrase!(language, "requests-refused-count", from, operation, target, count, why),
+            phrase!(language, "give-client-user-permission"),
         )
     })
 }
@@ -504,19 +346,11 @@ fn of_certificate(language: Language, now: Duration, users: &str, expires: Durat
     (left < EXPIRES_SOON).then(|| {
         let problem = match left.as_secs() / 86_400 {
             0 if left.is_zero() => {
-                phrase!(language, "the certificate for {users} has expired", "用于 {users} 的证书已过期")
+                phrase!(language, "certificate-expired", users)
             }
-            days => phrase!(
-                language,
-                "the certificate for {users} expires in {days} days",
-                "用于 {users} 的证书将在 {days} 天后过期"
-            ),
+            days => phrase!(language, "certificate-expires-days", users, days),
         };
-        let advice = phrase!(
-            language,
-            "Renew its files. The node loads them without a restart.",
-            "请更新证书文件。节点无需重启即可加载。"
-        );
+        let advice = phrase!(language, "renew-files-node-loads");
         Finding::new(left.is_zero(), "certificate", problem, advice)
     })
 }

@@ -88,12 +88,8 @@ fn decode(response: proto::ExamineAnswer) -> Vec<Finding> {
 /// Reports that nodes differ in the setting `auth`, or `None` if they agree. `modes` has the value by node address.
 fn of_auth_modes(language: Language, modes: &BTreeMap<CompactString, String>) -> Option<Finding> {
     let all = modes.iter().map(|(node, mode)| format!("{mode} at {node}")).collect::<Vec<_>>().join(", ");
-    let problem = phrase!(language, "nodes differ in the setting `auth`: {all}", "节点的 `auth` 设置不一致：{all}");
-    let advice = phrase!(
-        language,
-        "Give all nodes the same value. One node without `auth = on` lets everybody change the whole cluster.",
-        "请为所有节点设置相同的值。只要有一个节点没有 `auth = on`，任何人都能修改整个集群。"
-    );
+    let problem = phrase!(language, "nodes-differ-setting-auth", all);
+    let advice = phrase!(language, "give-all-nodes-same");
     (modes.values().min() != modes.values().max()).then(|| Finding::new(true, "auth_differs", problem, advice))
 }
 
@@ -101,17 +97,11 @@ fn of_auth_modes(language: Language, modes: &BTreeMap<CompactString, String>) ->
 async fn blockers(language: Language, ops: &Ops) -> Vec<Finding> {
     let migration =
         ops.origin_statuses(StatusDepth::Blockers).await.into_iter().filter(|status| status.name == Origin::NACOS);
-    let advice =
-        phrase!(language, "`roster migrate status` names the cases.", "`roster migrate status` 会列出具体内容。");
-    let summaries = migration.flat_map(|status| status.blockers).map(|blocker| blocker.summary());
+    let advice = phrase!(language, "roster-migrate-status-names");
+    let summaries = migration.flat_map(|status| status.blockers).map(|blocker| blocker.summary(language));
     summaries
         .map(|summary| {
-            Finding::new(
-                false,
-                "migration_blocker",
-                phrase!(language, "the migration has the blocker {summary}", "迁移存在阻碍：{summary}"),
-                advice.clone(),
-            )
+            Finding::new(false, "migration_blocker", phrase!(language, "migration-blocker", summary), advice.clone())
         })
         .collect()
 }
@@ -121,8 +111,8 @@ fn of_silent(language: Language, node: &str) -> Finding {
     Finding::new(
         true,
         "no_response",
-        phrase!(language, "{node} does not answer other nodes", "{node} 不回答其他节点"),
-        phrase!(language, "Check its log and its load.", "检查它的日志和负载。"),
+        phrase!(language, "does-not-answer-other", node),
+        phrase!(language, "check-log-load"),
     )
 }
 
@@ -161,13 +151,8 @@ async fn nodes_by_state_hash(ops: &Ops, others: &OtherNodes) -> BTreeMap<StateHa
 /// Reports a divergence if the nodes have more than one state hash.
 fn of_divergence(language: Language, states: &BTreeMap<StateHash, Vec<CompactString>>) -> Option<Finding> {
     let groups = states.values().map(|nodes| nodes.join(", ")).collect::<Vec<_>>().join(" | ");
-    let problem =
-        phrase!(language, "nodes have different lists of instances: {groups}", "节点的实例列表不一致：{groups}");
-    let advice = phrase!(
-        language,
-        "Check the network between them. `roster cluster status` on each node shows what it lacks.",
-        "检查它们之间的网络。在每个节点上运行 `roster cluster status` 可查看缺少的内容。"
-    );
+    let problem = phrase!(language, "nodes-different-lists-instances", groups);
+    let advice = phrase!(language, "check-network-between-them");
     (states.len() > 1).then(|| Finding::new(true, "divergence", problem, advice))
 }
 

@@ -151,37 +151,25 @@ impl LossReport {
         let had = first.lost + first.left;
         let name = &first.service.name;
         let place = cause.as_ref().map(|cause| match cause {
-            CommonCause::Host(host) => phrase!(language, "on the host {host}", "在主机 {host} 上"),
-            CommonCause::Zone(zone) => phrase!(language, "in the zone {zone}", "在可用区 {zone} 中"),
+            CommonCause::Host(host) => phrase!(language, "host", host),
+            CommonCause::Zone(zone) => phrase!(language, "zone", zone),
             CommonCause::Node(node) => {
                 let node = self.names.name(*node);
-                phrase!(language, "with the node {node}", "随节点 {node} ")
+                phrase!(language, "node", node)
             }
         });
         let what = match place {
-            Some(place) => phrase!(
-                language,
-                "{count} services lost {lost} instances {ago} ago {place}",
-                "{count} 个服务于 {ago}前{place}丢失了 {lost} 个实例"
-            ),
+            Some(place) => phrase!(language, "services-lost-instances-ago", count, lost, ago, place),
             None if had == 1 => {
-                phrase!(language, "{name} lost its only instance {ago} ago", "{name} 于 {ago}前丢失了唯一的实例")
+                phrase!(language, "lost-only-instance-ago", name, ago)
             }
-            None => phrase!(
-                language,
-                "{name} lost {lost} of {had} instances {ago} ago",
-                "{name} 于 {ago}前丢失了 {had} 个实例中的 {lost} 个"
-            ),
+            None => phrase!(language, "lost-instances-ago", name, lost, had, ago),
         };
         let hurt = describe_callers(language, services);
         let sites: std::collections::BTreeSet<_> = services.iter().filter_map(|one| one.reserve.as_deref()).collect();
         match Vec::from_iter(sites).join(", ").as_str() {
-            "" => phrase!(language, "{what}; {hurt}", "{what}；{hurt}"),
-            sites => phrase!(
-                language,
-                "{what}; {hurt}; failover to the site {sites}",
-                "{what}；{hurt}；已故障转移到站点 {sites}"
-            ),
+            "" => phrase!(language, "loss-and-effect", what, hurt),
+            sites => phrase!(language, "loss-with-failover", what, hurt, sites),
         }
     }
 
@@ -197,13 +185,13 @@ fn describe_callers(language: Language, services: &[ServiceLoss]) -> String {
     let callers = services.iter().flat_map(|one| &one.dependencies.callers).filter_map(|one| one.service.as_ref());
     let callers = callers.collect::<std::collections::BTreeSet<_>>().len();
     let subscribers: u64 = services.iter().map(|one| one.dependencies.subscribers).sum();
-    let it = if services.len() == 1 { phrase!(language, "it", "它") } else { phrase!(language, "them", "它们") };
+    let it = if services.len() == 1 { phrase!(language, "it") } else { phrase!(language, "them") };
     match (callers, subscribers) {
-        (0, 0) => phrase!(language, "nobody subscribes to {it}", "没有客户端订阅{it}"),
-        (0, 1) => phrase!(language, "1 client subscribes to {it}", "1 个客户端订阅{it}"),
-        (0, _) => phrase!(language, "{subscribers} clients subscribe to {it}", "{subscribers} 个客户端订阅{it}"),
-        (1, _) => phrase!(language, "1 service calls {it}", "1 个服务调用{it}"),
-        _ => phrase!(language, "{callers} services call {it}", "{callers} 个服务调用{it}"),
+        (0, 0) => phrase!(language, "nobody-subscribes", it),
+        (0, 1) => phrase!(language, "one-client-subscribes", it),
+        (0, _) => phrase!(language, "clients-subscribe", subscribers, it),
+        (1, _) => phrase!(language, "one-service-calls", it),
+        _ => phrase!(language, "services-call", callers, it),
     }
 }
 

@@ -1,6 +1,7 @@
 //! Shows the origins, and checks each step of a migration or a link. A check returns the operation to propose.
 
 mod callers;
+mod progress;
 
 use std::{
     collections::BTreeSet,
@@ -22,7 +23,9 @@ use roster_model::{
     Language, Migration, Millis, Origin, OriginOperation, OriginSettings, Remote, SiteLink, limits, matches_pattern,
     phrase,
 };
+use roster_schema::MigrationProgress;
 use roster_wire::{proto::operator::BridgesRequest, raft::decode};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
@@ -33,7 +36,7 @@ use crate::{Gathered, Ops};
 const CLIENTS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// An origin, for operators. Times are in milliseconds.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct OriginStatus {
     /// The name of the origin.
@@ -83,13 +86,15 @@ pub struct OriginStatus {
     pub failovers: BTreeSet<String>,
     /// What would be lost by the next steps.
     pub blockers: Vec<Blocker>,
+    /// Only for Nacos: which services have moved to Roster, and which remain.
+    pub providers: Option<MigrationProgress>,
     /// The blockers in the report of the bridge.
     #[serde(skip)]
     reported_blockers: Vec<Blocker>,
 }
 
 /// How current the data from an origin is.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum OriginState {
     /// Not everything was read yet.
@@ -200,11 +205,7 @@ pub enum Waiver {
 /// `until` is the earliest time at which Nacos drops them, in milliseconds since 1970.
 pub fn frozen_notice(language: Language, until: Millis) -> String {
     let until = humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(until));
-    phrase!(
-        language,
-        "a node of Nacos has ended, so Roster's instances are frozen in Nacos until {until}, or longer if its nodes restart; they get calls even if they stop or drain",
-        "Nacos 的一个节点已退出，因此 Roster 的实例在 Nacos 中被冻结至 {until}，若其节点重启则更久；即使实例停止或摘流，仍会收到调用"
-    )
+    phrase!(language, "node-nacos-ended-rosters", until)
 }
 
 /// Whether two sets of addresses have a URL with the same host and port, and so lead to the same cluster.
@@ -253,6 +254,7 @@ impl Ops {
                 // Clients first. If there are none, none of them can publish something after the comparison.
                 status.find_clients(&origin.mark, migration).await;
                 status.blockers = self.migration_blockers(origin, migration, status, depth).await;
+                status.providers = self.migration_progress().ok();
             }
         }
         let remote = others.gather(
@@ -348,7 +350,7 @@ impl Ops {
         let blocking: Vec<_> = all.filter(|blocker| applies(blocker) && !waived.contains(&blocker.kind)).collect();
         let Some(Blocker { kind: first, .. }) = blocking.first() else { return Ok(()) };
         let lines: String = blocking.iter().map(|blocker| format!("\n  {blocker}")).collect();
-        Err(BridgeError::Invalid(format!(
+        Err(BridgeError::Blocked(format!(
             "{change} is not safe now:{lines}\nTo accept a blocker, name it, as in `--waive {first}`"
         )))
     }

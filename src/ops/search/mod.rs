@@ -18,6 +18,7 @@ pub(super) use cache::SearchCache;
 use compact_str::CompactString;
 use roster_engine::registry::{Views, WatchEvent, WatchScope, WatchUpdate, Watcher, address};
 use roster_model::{Address, ServiceKey, limits, numeric_order};
+use roster_schema::ServiceTotals;
 use thiserror::Error;
 
 use crate::{
@@ -81,19 +82,6 @@ pub struct SearchPage {
     /// Where the next page begins. None if this is the last one. A page may be short or empty although there is a next
     /// one, because one request looks at a limited number of entries.
     pub next: Option<String>,
-}
-
-/// Numbers of all services together.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ServiceTotals {
-    /// Services.
-    pub services: usize,
-    /// Failing services, see [`SearchQuery::failing`].
-    pub failing: usize,
-    /// Instances.
-    pub instances: usize,
-    /// Instances that are healthy.
-    pub healthy: usize,
 }
 
 /// The cursor is not that of an earlier page.

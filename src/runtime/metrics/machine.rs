@@ -58,6 +58,11 @@ fn memory() -> Option<f64> {
     share(all - size("MemAvailable:")?, all)
 }
 
+/// The resident memory of this process, in bytes. `None` without `/proc`.
+pub fn resident_bytes() -> Option<u64> {
+    Some(*numbers("self/status", "VmRSS:")?.first()? as u64 * 1024)
+}
+
 /// `part / whole`, clamped to between 0 and 1. `None` unless `whole` is positive.
 fn share(part: f64, whole: f64) -> Option<f64> {
     (whole > 0.0).then(|| (part / whole).clamp(0.0, 1.0))

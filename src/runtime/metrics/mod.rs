@@ -13,7 +13,7 @@ mod timer;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 pub use http::{HttpCounter, RequestGuard, UNKNOWN};
-pub use machine::MachineUsage;
+pub use machine::{MachineUsage, resident_bytes};
 use metrics::{Counter, Histogram, counter, gauge, histogram};
 use metrics_exporter_prometheus::{BuildError, Matcher, PrometheusBuilder, PrometheusHandle};
 pub use nacos::render as render_as_nacos;

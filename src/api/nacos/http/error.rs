@@ -193,7 +193,7 @@ impl NacosError {
             }
             NacosError::Refused(status, _, _, why) if v1 => text(status, why),
             NacosError::Refused(status, code, message, why) => enveloped(status, code, message, Some(&why)),
-            NacosError::IllegalNamespace(_) | NacosError::NamespaceExists(_) if v1 => json_response(&false.into()),
+            NacosError::IllegalNamespace(_) | NacosError::NamespaceExists(_) if v1 => json_response(&false),
             NacosError::IllegalNamespace(why) => illegal_namespace(&why),
             NacosError::NamespaceExists(id) if version == ApiVersion::V2 => {
                 illegal_namespace(&format!("the namespaceId is existed, namespaceId: {id}"))
@@ -304,6 +304,6 @@ fn text(status: StatusCode, body: String) -> Response {
 }
 
 /// An error response in the JSON wrapper of the v2 and v3 APIs.
-fn enveloped(status: StatusCode, code: u32, message: &str, data: Option<&str>) -> Response {
+pub(crate) fn enveloped(status: StatusCode, code: u32, message: &str, data: Option<&str>) -> Response {
     (status, json_response(&json!({"code": code, "message": message, "data": data}))).into_response()
 }

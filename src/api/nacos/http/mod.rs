@@ -45,6 +45,7 @@ use axum::{
 };
 use call::NacosCall;
 use error::NacosError;
+pub(crate) use error::enveloped;
 pub(crate) use guard::refusal;
 use operation::NextStep;
 pub(crate) use operation::Operation;
@@ -132,7 +133,7 @@ pub(crate) fn is_enabled(route: &Route, settings: &HttpSettings) -> bool {
 pub(crate) async fn respond(context: &Context, route: &Route, version: ApiVersion, operation: &Operation) -> Response {
     match perform(NacosCall::new(context, route, version), operation).await {
         Ok(answer) => answer.render(version),
-        Err(NacosError::Forbidden(why)) if context.operation != OperationId::Login => context.refusal(&why),
+        Err(NacosError::Forbidden(why)) if context.operation != OperationId::Login => context.refusal(why),
         Err(fault) => fault.render(version),
     }
 }

@@ -54,7 +54,7 @@ impl From<BatchError> for NacosError {
         match error {
             BatchError::Auth(error) => error.into(),
             BatchError::Group(error) => error.into(),
-            BatchError::NoNamespace | BatchError::Invalid(_) => Self::validation(error),
+            BatchError::NoNamespace(_) | BatchError::Invalid(_) => Self::validation(error),
             BatchError::Interrupted(.., ref why) => {
                 Self::Refused(why.status(), 30_000, "server error", error.to_string())
             }
@@ -192,7 +192,7 @@ fn report(
     version: ApiVersion,
 ) -> Result<NacosAnswer, NacosError> {
     let ImportReport { imported, skipped, failed } = match imported {
-        Err(BatchError::NoNamespace) => {
+        Err(BatchError::NoNamespace(_)) => {
             let (code, message) =
                 if version == V1 { (100_001, "目标 namespace 不存在") } else { (22_001, "namespace not exist") };
             return Ok(NacosAnswer::bare(&json!({"code": code, "message": message, "data": {"succCount": 0}})));

@@ -32,10 +32,9 @@ pub(super) const OF_CONFIG: Operation = Operation::new(OperationId::ListConfigLi
     let key = call.config_key(&[])?;
     let version = call.version;
     Ok(NextStep::wait(async move {
-        let mut all = api.config_listeners(&key).await?.entries;
-        // An address has one entry. It shows a client that is behind, if there is one.
-        all.sort_by_key(|(_, (_, is_current))| !is_current);
-        Ok(statuses("config", &all.into_iter().map(|(_, (one, _))| (one.address, one.md5)).collect(), version))
+        // An address has one entry. The clients that are behind come last here, so that one of them is shown.
+        let all = api.config_listeners(&key).await?.listeners.into_iter().rev();
+        Ok(statuses("config", &all.map(|one| (one.address, one.md5)).collect(), version))
     }))
 })
 .params(with_key![]);

@@ -1,0 +1,324 @@
+//! The errors of Roster's own API. Each has a stable code, which also names its message in `src/locales/*/api.ftl`.
+//!
+//! The errors of the lower crates have the English texts that Nacos clients expect. Here they get their code and their
+//! details. A rare error gets a general code, and its English text as the detail `message`.
+
+use std::fmt::Display;
+
+use axum::{
+    http::StatusCode,
+    response::{IntoResponse, Response},
+};
+use roster_auth::{AuthError, PASSWORD_BYTES, PASSWORD_CHARACTERS, PasswordError, TokenError};
+use roster_bridge::remote::BridgeError;
+use roster_cluster::raft::GroupError;
+use roster_engine::node::NodeError;
+use roster_model::{AccessError, ConfigError, Language, ParamError, RegistryError, ResourceError};
+use roster_ops::{OpsError, configs::batch::BatchError};
+use roster_runtime::connection::BudgetError;
+use roster_schema::{ErrorCode, ErrorResponse, SyntaxError};
+
+use crate::{CATALOG, http::json_response};
+
+/// The result of a handler of Roster's own API.
+pub(crate) type ApiResult<T> = Result<T, ApiError>;
+
+/// The detail of a general code that holds the English text of the error.
+const MESSAGE: &str = "message";
+
+/// An error of Roster's own API.
+#[derive(Debug)]
+pub(crate) struct ApiError {
+    pub(super) status: StatusCode,
+    code: ErrorCode,
+    /// The values for the variables in the message of the code.
+    details: Vec<(&'static str, String)>,
+}
+
+impl ApiError {
+    /// An error without details yet. Add those that the message of `code` needs with [`ApiError::with`].
+    pub(crate) fn new(status: StatusCode, code: ErrorCode) -> Self {
+        Self { status, code, details: Vec::new() }
+    }
+
+    /// An error with status 400.
+    pub(crate) fn invalid(code: ErrorCode) -> Self {
+        Self::new(StatusCode::BAD_REQUEST, code)
+    }
+
+    /// An error with status 404.
+    pub(crate) fn not_found(code: ErrorCode) -> Self {
+        Self::new(StatusCode::NOT_FOUND, code)
+    }
+
+    /// An error with status 409.
+    pub(crate) fn conflict(code: ErrorCode) -> Self {
+        Self::new(StatusCode::CONFLICT, code)
+    }
+
+    /// The error with status 503 for a request that the caller may repeat later, or at another node.
+    pub(crate) fn unavailable(why: impl Display) -> Self {
+        Self::new(StatusCode::SERVICE_UNAVAILABLE, ErrorCode::Unavailable).because(why)
+    }
+
+    /// The error for a number that is not from `min` to `max`.
+    pub(crate) fn out_of_range(name: &str, min: impl Display, max: impl Display) -> Self {
+        Self::invalid(ErrorCode::OutOfRange).with("name", name).with("min", min).with("max", max)
+    }
+
+    /// Adds a detail.
+    pub(crate) fn with(mut self, name: &'static str, value: impl Display) -> Self {
+        self.details.push((name, value.to_string()));
+        self
+    }
+
+    /// Adds the English text for a general code.
+    pub(crate) fn because(self, text: impl Display) -> Self {
+        self.with(MESSAGE, text)
+    }
+
+    /// The body of the response, with the message in `language`.
+    pub(crate) fn body(self, language: Language) -> ErrorResponse {
+        let values: Vec<_> = self.details.iter().map(|(name, value)| (*name, value as &dyn Display)).collect();
+        let message = CATALOG.format(language, self.code.into(), &values).into_owned();
+        let details = self.details.into_iter().filter(|(name, _)| *name != MESSAGE);
+        let details = details.map(|(name, value)| (name.to_owned(), value)).collect();
+        ErrorResponse { code: self.status.as_u16(), reason: self.code, message, details }
+    }
+
+    /// The response, with the message in `language`.
+    pub(crate) fn response(self, language: Language) -> Response {
+        (self.status, json_response(&self.body(language))).into_response()
+    }
+}
+
+/// An error with status 400 and the general code, with `fault` as its text.
+pub(crate) fn bad_request(fault: impl Display) -> ApiError {
+    ApiError::invalid(ErrorCode::InvalidRequest).because(fault)
+}
+
+/// The response with status 503 when a memory limit is reached. The client can try another node or try again.
+pub fn overloaded(full: BudgetError) -> Response {
+    ApiError::unavailable(full).response(Language::English)
+}
+
+impl From<ParamError> for ApiError {
+    fn from(error: ParamError) -> Self {
+        match error {
+            ParamError::Length(name, limit) => {
+                Self::invalid(ErrorCode::ParameterTooLong).with("name", name).with("limit", limit)
+            }
+            ParamError::Characters(name) => Self::invalid(ErrorCode::ParameterCharacters).with("name", name),
+            ParamError::Blank(name) => Self::invalid(ErrorCode::ParameterBlank).with("name", name),
+            ParamError::Port => Self::out_of_range("port", 0, u16::MAX),
+        }
+    }
+}
+
+impl From<ResourceError> for ApiError {
+    fn from(_: ResourceError) -> Self {
+        Self::invalid(ErrorCode::InvalidResource)
+    }
+}
+
+impl From<SyntaxError> for ApiError {
+    fn from(SyntaxError { format, line, column, problem }: SyntaxError) -> Self {
+        let error = Self::invalid(ErrorCode::InvalidSyntax).with("format", format).with("problem", problem);
+        error.with("line", line).with("column", column)
+    }
+}
+
+impl From<ConfigError> for ApiError {
+    fn from(error: ConfigError) -> Self {
+        match error {
+            ConfigError::Changed(key) => Self::conflict(ErrorCode::ConfigChanged).with("config", key),
+            ConfigError::TooLong(bytes, limit) => {
+                Self::invalid(ErrorCode::ConfigTooLarge).with("bytes", bytes).with("limit", limit)
+            }
+            ConfigError::Full(_) | ConfigError::Quota(..) => Self::conflict(ErrorCode::LimitReached).because(error),
+            ConfigError::Invalid(why) => bad_request(why),
+        }
+    }
+}
+
+impl From<AccessError> for ApiError {
+    fn from(error: AccessError) -> Self {
+        match error {
+            AccessError::UserExists(user) => Self::conflict(ErrorCode::UserExists).with("user", user),
+            AccessError::NoUser(user) => Self::conflict(ErrorCode::UserNotFound).with("user", user),
+            AccessError::NoRole(role) => Self::conflict(ErrorCode::RoleNotFound).with("role", role),
+            AccessError::RoleExists(role, user) => {
+                Self::conflict(ErrorCode::RoleAssigned).with("role", role).with("user", user)
+            }
+            AccessError::LastAdmin(user) => Self::conflict(ErrorCode::LastAdmin).with("user", user),
+            AccessError::AdminExists => Self::conflict(ErrorCode::AdminExists),
+            AccessError::TooMany(_) => Self::conflict(ErrorCode::LimitReached).because(error),
+        }
+    }
+}
+
+impl From<RegistryError> for ApiError {
+    fn from(error: RegistryError) -> Self {
+        match error {
+            RegistryError::Access(error) => error.into(),
+            // The registry has refused it, so its status is that of a conflict.
+            RegistryError::Config(error) => Self { status: StatusCode::CONFLICT, ..error.into() },
+            RegistryError::IsEphemeral(service) => {
+                Self::conflict(ErrorCode::ServiceIsEphemeral).with("service", service)
+            }
+            RegistryError::IsPersistent(service) | RegistryError::TakesNoBatch(service) => {
+                Self::conflict(ErrorCode::ServiceIsPersistent).with("service", service)
+            }
+            RegistryError::NoService(service) => Self::conflict(ErrorCode::ServiceNotFound).with("service", service),
+            RegistryError::NamespaceExists(id) => Self::conflict(ErrorCode::NamespaceExists).with("namespace", id),
+            RegistryError::NoRoom(_)
+            | RegistryError::LabelsTooLong(..)
+            | RegistryError::TooManyLabels(_)
+            | RegistryError::TooManyNamespaces(_)
+            | RegistryError::TooManyPatterns
+            | RegistryError::InstanceQuota(..) => Self::conflict(ErrorCode::LimitReached).because(error),
+            RegistryError::ClientGone(_)
+            | RegistryError::ServiceExists(_)
+            | RegistryError::NotEmpty(_)
+            | RegistryError::NeedsUpgrade(..) => Self::conflict(ErrorCode::Conflict).because(error),
+        }
+    }
+}
+
+impl From<GroupError> for ApiError {
+    fn from(error: GroupError) -> Self {
+        match error {
+            GroupError::Rejected(NodeError::Registry(error)) => error.into(),
+            error => Self::of_group(&error).because(error),
+        }
+    }
+}
+
+impl ApiError {
+    /// The status and the general code for an error of the Raft group. The caller adds the text.
+    pub(crate) fn of_group(error: &GroupError) -> Self {
+        let code = match error {
+            GroupError::Rejected(NodeError::Registry(_)) => ErrorCode::Conflict,
+            GroupError::Rejected(NodeError::TooLong(_)) => ErrorCode::LimitReached,
+            GroupError::Rejected(NodeError::Recovering | NodeError::Unavailable(_) | NodeError::Late)
+            | GroupError::Busy => ErrorCode::Unavailable,
+            GroupError::Unavailable(_) => ErrorCode::NoQuorum,
+            GroupError::Unknown(_) => ErrorCode::OutcomeUnknown,
+        };
+        Self::new(error.status(), code)
+    }
+}
+
+impl From<NodeError> for ApiError {
+    fn from(error: NodeError) -> Self {
+        GroupError::Rejected(error).into()
+    }
+}
+
+impl From<PasswordError> for ApiError {
+    fn from(error: PasswordError) -> Self {
+        match error {
+            PasswordError::Length | PasswordError::Short => {
+                Self::invalid(ErrorCode::InvalidPassword).with("min", PASSWORD_CHARACTERS).with("max", PASSWORD_BYTES)
+            }
+            PasswordError::Busy | PasswordError::System(_) => Self::unavailable(error),
+        }
+    }
+}
+
+impl From<AuthError> for ApiError {
+    fn from(error: AuthError) -> Self {
+        let forbidden = |code| Self::new(StatusCode::FORBIDDEN, code);
+        match error {
+            AuthError::NoLogin => forbidden(ErrorCode::NotLoggedIn),
+            AuthError::Token(TokenError::Invalid) => forbidden(ErrorCode::TokenInvalid),
+            AuthError::Token(TokenError::Expired) => forbidden(ErrorCode::TokenExpired),
+            AuthError::Denied(user) => forbidden(ErrorCode::PermissionDenied).with("user", user),
+            AuthError::Password(error) => error.into(),
+            AuthError::Group(error) => error.into(),
+            AuthError::Node(error) => error.into(),
+        }
+    }
+}
+
+impl From<OpsError> for ApiError {
+    fn from(error: OpsError) -> Self {
+        match error {
+            OpsError::Node(error) => error.into(),
+            OpsError::Auth(error) => error.into(),
+            OpsError::RecorderOff => Self::not_found(ErrorCode::RecorderOff),
+            OpsError::Read(..) | OpsError::Search => {
+                Self::new(StatusCode::INTERNAL_SERVER_ERROR, ErrorCode::Internal).because(error)
+            }
+        }
+    }
+}
+
+impl From<BatchError> for ApiError {
+    fn from(error: BatchError) -> Self {
+        match error {
+            BatchError::Auth(error) => error.into(),
+            BatchError::Group(error) => error.into(),
+            BatchError::NoNamespace(id) => Self::not_found(ErrorCode::NamespaceNotFound).with("namespace", id),
+            BatchError::Invalid(_) => bad_request(error),
+            // Some configs were changed, whatever has stopped the batch.
+            BatchError::Interrupted(.., ref why) => Self::new(why.status(), ErrorCode::OutcomeUnknown).because(&error),
+        }
+    }
+}
+
+impl From<BridgeError> for ApiError {
+    fn from(error: BridgeError) -> Self {
+        match error {
+            BridgeError::Group(error) => error.into(),
+            BridgeError::Invalid(why) => Self::conflict(ErrorCode::Conflict).because(why),
+            BridgeError::Blocked(why) => Self::conflict(ErrorCode::Blocked).because(why),
+            error => Self::new(StatusCode::FAILED_DEPENDENCY, ErrorCode::OriginFailed).because(error),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use strum::VariantArray;
+
+    use super::*;
+
+    #[test]
+    fn each_code_has_its_messages() {
+        for file in [include_str!("../../locales/en/api.ftl"), include_str!("../../locales/zh/api.ftl")] {
+            let ids: Vec<&str> = file.lines().filter_map(|line| Some(line.split_once(" = ")?.0)).collect();
+            assert_eq!(ids, ErrorCode::VARIANTS.iter().map(<&str>::from).collect::<Vec<_>>());
+        }
+    }
+
+    #[test]
+    fn errors_have_the_details_that_their_messages_need() {
+        let error = ApiError::from(AccessError::RoleExists("shop".into(), "ann".into())).body(Language::Chinese);
+        assert_eq!((error.reason, &*error.message), (ErrorCode::RoleAssigned, "用户 ann 已拥有角色 shop。"));
+        assert_eq!(error.details["user"], "ann");
+        let all: [ApiError; 17] = [
+            AuthError::Denied("ann".into()).into(),
+            AccessError::UserExists("ann".into()).into(),
+            AccessError::NoUser("ann".into()).into(),
+            AccessError::NoRole("shop".into()).into(),
+            AccessError::LastAdmin("ann".into()).into(),
+            AccessError::TooMany(9).into(),
+            PasswordError::Short.into(),
+            ParamError::Length("ip", 1).into(),
+            ParamError::Characters("ip").into(),
+            ParamError::Port.into(),
+            ConfigError::TooLong(2, 1).into(),
+            SyntaxError::default().into(),
+            RegistryError::IsEphemeral(Default::default()).into(),
+            RegistryError::IsPersistent(Default::default()).into(),
+            RegistryError::NamespaceExists("dev".into()).into(),
+            GroupError::Unavailable("no leader".into()).into(),
+            GroupError::Unknown("no answer".into()).into(),
+        ];
+        for error in all {
+            let ErrorResponse { message, .. } = error.body(Language::Chinese);
+            assert!(!message.is_ascii() && !message.contains("{$"), "{message}");
+        }
+    }
+}

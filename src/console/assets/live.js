@@ -1,0 +1,147 @@
+// Live updates. Pages are rendered by the server. After each change this script loads the page again and replaces what differs, so
+// nothing is rendered twice. It sends the event `refreshed` afterwards, and other scripts ask for a refresh with the event `changed`.
+
+const main = document.querySelector("main");
+const language = document.documentElement.lang;
+const offline = document.querySelector("#offline");
+
+/** Shows times in the time zone of the visitor. */
+function localize(root) {
+  if (!root.querySelector("time")) return;
+  const time = { hour: "2-digit", minute: "2-digit", second: "2-digit", hourCycle: "h23" };
+  const forms = [time, { year: "numeric", month: "short", day: "numeric", ...time }];
+  const [today, earlier] = forms.map((form) => new Intl.DateTimeFormat(language, form));
+  for (const element of root.querySelectorAll("time")) {
+    const at = new Date(element.dateTime);
+    element.textContent = (at.toDateString() === new Date().toDateString() ? today : earlier).format(at);
+    element.title = element.dateTime;
+  }
+}
+
+/** Prepares the tables of a page for updates and for small screens, where each cell is shown with the name of its column. */
+function prepareTables(root) {
+  for (const table of root.querySelectorAll("table:not(.plain):has(> thead:not(.unseen))")) {
+    const names = [...table.tHead.rows[0].cells].map((cell) => cell.textContent);
+    for (const cell of table.querySelectorAll("tbody td:not([colspan], .select, .controls)")) cell.dataset.label = names[cell.cellIndex];
+  }
+  // Space between rows would hide which row is where.
+  for (const rows of root.querySelectorAll("tbody")) {
+    [...rows.childNodes].filter((node) => node.nodeType === Node.TEXT_NODE).forEach((node) => node.remove());
+  }
+}
+
+/** Makes `old` equal to `next`. Elements stay, with their focus, their selection and what the visitor entered. */
+function update(old, next) {
+  if (old.nodeName !== next.nodeName) return old.replaceWith(next);
+  if (old.nodeType === Node.TEXT_NODE) {
+    if (old.data !== next.data) old.data = next.data;
+    return;
+  }
+  // An output has what the visitor's last request gave, and an open dialog what the visitor is entering.
+  if (old.nodeType !== Node.ELEMENT_NODE || old.matches("[data-keep], output, dialog[open]")) return;
+  const names = new Set([...old.getAttributeNames(), ...next.getAttributeNames()]);
+  for (const name of names) {
+    if (name === "open") continue;
+    if (!next.hasAttribute(name)) old.removeAttribute(name);
+    else if (old.getAttribute(name) !== next.getAttribute(name)) old.setAttribute(name, next.getAttribute(name));
+  }
+  const wanted = new Set([...next.children].map((child) => child.dataset.key));
+  const known = new Map();
+  for (const child of [...old.children].filter((child) => child.dataset.key !== undefined)) {
+    if (wanted.has(child.dataset.key)) known.set(child.dataset.key, child);
+    else child.remove();
+  }
+  let place = old.firstChild;
+  for (const child of [...next.childNodes]) {
+    const key = child.dataset?.key;
+    const same = key === undefined ? place : known.get(key);
+    if (!same || same.dataset?.key !== key) {
+      old.insertBefore(child, place);
+      continue;
+    }
+    if (same === place) place = place.nextSibling;
+    else old.insertBefore(same, place);
+    update(same, child);
+  }
+  while (place) {
+    const rest = place;
+    place = place.nextSibling;
+    rest.remove();
+  }
+}
+
+const PAUSE = 1000; // milliseconds between two refreshes
+let last = 0;
+let waiting;
+let took = 0; // milliseconds of the last refresh
+
+/** Loads the page again soon, once for many changes. */
+function refresh() {
+  waiting ??= setTimeout(load, Math.max(0, last + PAUSE - Date.now()));
+}
+
+async function load() {
+  const begin = Date.now();
+  try {
+    const response = await fetch(location.href);
+    if (response.redirected) return location.reload(); // to the login
+    if (!response.ok && response.status !== 404) return;
+    offline.hidden = true;
+    const page = new DOMParser().parseFromString(await response.text(), "text/html");
+    localize(page);
+    prepareTables(page);
+    update(main, page.querySelector("main"));
+    document.dispatchEvent(new Event("refreshed"));
+    if ("again" in main.dataset) setTimeout(refresh, PAUSE);
+  } catch {
+    // The next event or the next connection refreshes the page.
+    offline.hidden = false;
+  } finally {
+    // A page that costs the nodes much is loaded less often. One slow answer, as when a node dies, does not count.
+    last = Date.now() + 9 * Math.min(took, Date.now() - begin);
+    took = Date.now() - begin;
+    waiting = undefined;
+  }
+}
+
+let source;
+let retry;
+
+/** Follows changes while the page is visible. A browser allows only a few connections to a node, for all of its tabs. */
+function follow() {
+  source?.close();
+  clearTimeout(retry);
+  if (document.hidden) return;
+  const watch = new EventSource(`/roster/v1/watch?revision=now&${new URLSearchParams(main.dataset.watch)}`);
+  source = watch;
+  const changed = ({ data }) => {
+    const event = JSON.parse(data);
+    const isShown = () => main.querySelector(`[data-key="${CSS.escape(`${event.namespace}@@${event.group}@@${event.service}`)}"]`);
+    const { onlyShown, ip } = main.dataset;
+    const isAbout = () => [...(event.hosts ?? []), ...(event.removed ?? [])].some((host) => host.ip === ip);
+    if (event.replace || !event.hosts || (ip === undefined || isAbout()) && (onlyShown === undefined || isShown())) refresh();
+  };
+  watch.addEventListener("service", changed);
+  watch.addEventListener("gone", changed);
+  // The watch begins. What changed since the page was rendered is only in a new page.
+  watch.addEventListener("revision", refresh, { once: true });
+  // The node would send all services now. The page has what is needed.
+  watch.addEventListener("reset", follow);
+  watch.addEventListener("error", () => {
+    watch.close();
+    refresh();
+    if (watch === source) retry = setTimeout(follow, 5 * PAUSE);
+  });
+}
+
+document.addEventListener("changed", load);
+
+localize(document);
+prepareTables(document);
+// On a phone not all links have room.
+if (matchMedia("(max-width: 40rem)").matches) document.querySelector(".sections [aria-current]")?.scrollIntoView({ block: "nearest", inline: "center" });
+if (main.dataset.watch) {
+  document.addEventListener("visibilitychange", follow);
+  follow();
+}
+if (main.dataset.every) setInterval(() => document.hidden || refresh(), main.dataset.every * PAUSE);

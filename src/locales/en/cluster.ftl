@@ -1,0 +1,19 @@
+## Problems of a member of the Raft group, and what to do
+
+persistent-data-node-differs = the persistent data of this node differs from that of the majority, perhaps because a member was rolled back
+the-persistent-data-of-this-node-differs = the persistent data of this node differs from that of { $nodes }
+node-belongs-another-cluster = this node belongs to another cluster than { $nodes }, because it was restored, recovered or started alone
+cluster-stored-address-node = the cluster has stored the address { $stored } for the node that is at { $current } now
+nodes-answer-another-cluster = these nodes answer as another cluster, because they were restored, recovered or started alone: { $nodes }
+there-no-quorum-members = there is no quorum, and these members have lost their data directories: { $nodes }
+disk-data-directory-nearly = the disk of the data directory is nearly full: { $free } MiB are free
+there-no-quorum-members-do = there is no quorum, because these members do not take part: { $nodes }
+rolled-back-or-damaged = rolled-back or damaged data was set aside in { $path }
+only-node-may-some = Only this node may have some changes: save them with `roster cluster backup`. Then stop it, rename its data directory, and let it join again.
+start-all-members-majority = Start all members, so that a majority decides. If there is none, back up each node, and use `roster cluster recover` on the right one.
+choose-cluster-whose-data = Choose the cluster whose data you keep. Stop all other nodes. Then rename their data directories, and start them with `peers` or `join`. If you want separate clusters, correct `peers` or `join`.
+if-other-nodes-can = If other nodes can reach it at { $stored }, start it with `--advertise { $stored }`. If the other members have a leader, use `roster cluster remove { $stored }` and let it join with a new data directory. Otherwise stop it and run `roster cluster recover --data DIR --advertise { $current }`, on one node only.
+start-all-members-their = Start all members that have their data, and check that the disks of the others are mounted. If most disks are gone, use `roster cluster recover` on one node that has its data.
+free-some-space-outside = Free some space outside of the data directory. With a full disk, the node stops voting until it is restarted.
+start-them-or-repair = Start them, or repair the network. Only if they are lost for good, use `roster cluster recover` on one remaining node.
+node-does-not-need = The node does not need it. Move it to an archive when you have checked that no data is missing.

@@ -1,0 +1,86 @@
+## `roster doctor`: what each node finds
+
+all-nodes-need-same = All nodes need the same `cluster` and `peer_secret`, and valid certificates from one CA. `roster cert` uses the CA in its --dir, and creates a new one if there is none.
+new-certificate-refused = the new certificate for { $users } is refused: { $why }
+correct-files-node-still = Correct its files. The node still uses the former certificate, but would not start again.
+never-responded = has never responded
+not-responded-s = has not responded for { $seconds } s
+down = { $address } is down: it { $silence }
+check-machine-runs-other = Check that its machine runs and that the other nodes reach its cluster port. If it is gone for good, use `roster cluster remove { $address }`.
+check-network-between-nodes = Check the network between the nodes, and the load of that machine.
+clock-differs-much-clock = the clock of { $address } differs much from the clock of this node
+set-clocks-all-machines = Set the clocks of all machines with NTP.
+if-disk-full-or = If the disk is full or has failed, repair it and restart the node. Keep the data directory (docs/guides/recover.md).
+node-removed-cluster-stop = This node was removed from the cluster. Stop it, or let it join again with `roster cluster join`.
+first-start-all-nodes = At the first start, all nodes in `peers` must run and reach each other. To join later, a node needs a leader.
+node-cannot-change-persistent = this node cannot change persistent instances, configs and settings: { $why }
+cluster-no-leader-persistent = the cluster has no leader, so persistent instances, configs and settings cannot be changed
+majority-voters-must-run = A majority of the voters must run and reach each other.
+list-stale-s-old = the list of { $origin } is stale, and { $seconds } s old{ $why }
+node-cannot-mirror-instances = this node cannot mirror instances to { $origin }{ $why }
+things-differ-such = { $count } things differ from { $origin }, such as { $first }
+see-last-list-stays = See `{ $command }`. The last list stays in use.
+stop-no-providers-until = Stop no providers until this ends. Do not disable them in Nacos, because that also hides a provider that returns.
+failover-callers-services-get = failover: the callers of { $count } services get the site { $site } instead of their own, such as those of { $first }
+bring-back-instances-site = Bring back the instances of this site. `roster site status` names the services.
+node-ready-cluster-version = this node is ready for cluster version { $allowed }, and the cluster has { $version }
+upgrade-other-nodes-all = Upgrade the other nodes. All members must run.
+max-cluster-version-holds = max_cluster_version holds this node at cluster version { $version }
+remove-setting-when-you = Remove the setting when you need no rollback any more.
+clients-such-subscribe-group = clients such as { $example } subscribe to { $name } in group { $group } of namespace { $namespace }, but nobody registers it
+start-service-or-correct = Start the service, or correct its name in the clients.
+there-service-group-namespace = There is a service { $name } in group { $group } of namespace { $namespace }. Set these in the clients or in the service.
+group-namespace-lost-all = { $name } in group { $group } of namespace { $namespace } lost all its instances
+clients-call-no-instance = clients call no instance of { $name } in group { $group } of namespace { $namespace }, because all are unhealthy, disabled or without a weight (instances: { $count })
+tells-why = `{ $command }` tells why.
+clients-such-cannot-keep = clients such as { $ip } ({ $agent }) cannot keep the list of { $name } in group { $group } of namespace { $namespace } on disk, because the name is too long
+if-such-client-starts = If such a client starts while it reaches no node, it does not find the service. Choose a shorter name.
+user = user { $user }
+new-connections = new connections from { $source }
+new-connections-in-list = new connections
+caller-share-with-example = { $caller } with { $percent } %, for example from { $host } ({ $program })
+caller-share = { $caller } with { $percent } %
+node-overloaded-busy-connections = this node is overloaded, and busy connections wait { $millis } ms. Its heaviest callers: { $callers }
+look-loop-requests-callers = Look for a loop of requests in these callers. If their load is normal, give the node more CPU (docs/concepts/overload.md).
+client-never-acknowledged-push = the client at { $host } ({ $program }) has never acknowledged a push, so it keeps old lists
+upgrade-nacos-sdk-go = Upgrade nacos-sdk-go to 2.3.5 or later. Version 2.2.9 drops all pushes, and calls itself v2.2.7.
+look-errors-log-sdk = Look for errors in the log of its SDK.
+group-namespace-comes-goes = { $address } of { $name } in group { $group } of namespace { $namespace } comes and goes all the time
+requests-refused-count = requests of { $from } for { $operation } on { $target } were refused (count: { $count }): { $why }
+give-client-user-permission = Give the client a user with this permission (docs/guides/authentication.md), or stop it.
+certificate-expired = the certificate for { $users } has expired
+certificate-expires-days = the certificate for { $users } expires in { $days } days
+renew-files-node-loads = Renew its files. The node loads them without a restart.
+
+## `roster doctor`: what a comparison of nodes finds
+
+nodes-differ-setting-auth = nodes differ in the setting `auth`: { $all }
+give-all-nodes-same = Give all nodes the same value. One node without `auth = on` lets everybody change the whole cluster.
+roster-migrate-status-names = `roster migrate status` names the cases.
+migration-blocker = the migration has the blocker { $summary }
+does-not-answer-other = { $node } does not answer other nodes
+check-log-load = Check its log and its load.
+nodes-different-lists-instances = nodes have different lists of instances: { $groups }
+check-network-between-them = Check the network between them. `roster cluster status` on each node shows what it lacks.
+
+## Losses of instances
+
+host = on the host { $host }
+zone = in the zone { $zone }
+node = with the node { $node }
+services-lost-instances-ago = { $count } services lost { $lost } instances { $ago } ago { $place }
+lost-only-instance-ago = { $name } lost its only instance { $ago } ago
+lost-instances-ago = { $name } lost { $lost } of { $had } instances { $ago } ago
+loss-and-effect = { $what }; { $hurt }
+loss-with-failover = { $what }; { $hurt }; failover to the site { $sites }
+it = it
+them = them
+nobody-subscribes = nobody subscribes to { $it }
+one-client-subscribes = 1 client subscribes to { $it }
+clients-subscribe = { $subscribers } clients subscribe to { $it }
+one-service-calls = 1 service calls { $it }
+services-call = { $callers } services call { $it }
+
+## Origins
+
+node-nacos-ended-rosters = a node of Nacos has ended, so Roster's instances are frozen in Nacos until { $until }, or longer if its nodes restart; they get calls even if they stop or drain

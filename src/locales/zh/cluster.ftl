@@ -1,0 +1,19 @@
+## Problems of a member of the Raft group, and what to do
+
+persistent-data-node-differs = 此节点的持久数据与多数节点不一致，可能是某个成员的数据被回滚了
+the-persistent-data-of-this-node-differs = 此节点的持久数据与 { $nodes } 不一致
+node-belongs-another-cluster = 此节点与 { $nodes } 不属于同一个集群，因为它曾被单独还原、恢复或启动
+cluster-stored-address-node = 集群为现在位于 { $current } 的节点保存的地址是 { $stored }
+nodes-answer-another-cluster = 这些节点属于另一个集群，因为它们曾被单独还原、恢复或启动：{ $nodes }
+there-no-quorum-members = 未达到法定人数，且这些成员丢失了数据目录：{ $nodes }
+disk-data-directory-nearly = 数据目录所在的磁盘快满了：剩余 { $free } MiB
+there-no-quorum-members-do = 未达到法定人数，因为这些成员没有参与：{ $nodes }
+rolled-back-or-damaged = 被回滚或损坏的数据已移至 { $path }
+only-node-may-some = 某些变更可能只存在于此节点：请用 `roster cluster backup` 保存。然后停止它，重命名其数据目录，并让它重新加入。
+start-all-members-majority = 请启动所有成员，由多数节点决定。如果没有多数，请备份每个节点，并在正确的节点上使用 `roster cluster recover`。
+choose-cluster-whose-data = 请选择要保留数据的集群。先停止所有其他节点，再重命名其数据目录，并用 `peers` 或 `join` 启动它们。如果确实需要多个集群，请更正 `peers` 或 `join`。
+if-other-nodes-can = 如果其他节点能通过 { $stored } 访问它，请用 `--advertise { $stored }` 启动。如果其他成员有主节点，请使用 `roster cluster remove { $stored }`，再让它以新的数据目录加入。否则请停止它，并仅在一个节点上运行 `roster cluster recover --data DIR --advertise { $current }`。
+start-all-members-their = 请启动所有仍有数据的成员，并检查其他成员的磁盘是否已挂载。如果多数磁盘已丢失，请在一个仍有数据的节点上使用 `roster cluster recover`。
+free-some-space-outside = 请释放数据目录之外的空间。磁盘写满后，节点在重启前不再投票。
+start-them-or-repair = 请启动它们或修复网络。只有在它们永久丢失时，才在一个剩余节点上使用 `roster cluster recover`。
+node-does-not-need = 节点不再需要它。确认没有数据丢失后，请将其移走归档。

@@ -1,0 +1,86 @@
+## `roster doctor`: what each node finds
+
+all-nodes-need-same = 所有节点需要相同的 `cluster` 和 `peer_secret`，以及由同一 CA 签发的有效证书。`roster cert` 使用 --dir 中的 CA，如果没有则会新建一个。
+new-certificate-refused = 用于 { $users } 的新证书被拒绝：{ $why }
+correct-files-node-still = 请更正证书文件。节点仍在使用旧证书，但将无法再次启动。
+never-responded = 从未响应
+not-responded-s = 已有 { $seconds } 秒没有响应
+down = { $address } 故障：{ $silence }
+check-machine-runs-other = 检查它的机器是否运行，以及其他节点能否访问它的集群端口。如果它不再回来，请使用 `roster cluster remove { $address }`。
+check-network-between-nodes = 检查节点之间的网络和那台机器的负载。
+clock-differs-much-clock = { $address } 的时钟与本节点相差很大
+set-clocks-all-machines = 使用 NTP 同步所有机器的时钟。
+if-disk-full-or = 如果磁盘已满或故障，请修复后重启节点。请保留数据目录（docs/guides/recover.md）。
+node-removed-cluster-stop = 此节点已从集群中移除。请停止它，或用 `roster cluster join` 重新加入。
+first-start-all-nodes = 首次启动时，`peers` 中的所有节点必须运行并能互相访问。之后加入则需要有主节点。
+node-cannot-change-persistent = 此节点无法修改持久实例、配置和设置：{ $why }
+cluster-no-leader-persistent = 集群没有主节点，因此无法修改持久实例、配置和设置
+majority-voters-must-run = 多数投票节点必须运行并能互相访问。
+list-stale-s-old = { $origin } 的列表已过时 { $seconds } 秒{ $why }
+node-cannot-mirror-instances = 此节点无法将实例镜像到 { $origin }{ $why }
+things-differ-such = 与 { $origin } 有 { $count } 处差异，例如 { $first }
+see-last-list-stays = 请查看 `{ $command }`。最后的列表仍在使用。
+stop-no-providers-until = 在此之前不要停止服务提供者。不要在 Nacos 中禁用它们，否则返回的提供者也会被隐藏。
+failover-callers-services-get = 故障转移：{ $count } 个服务的调用方正在使用站点 { $site } 而非本站点，例如 { $first }
+bring-back-instances-site = 请恢复本站点的实例。`roster site status` 会列出这些服务。
+node-ready-cluster-version = 此节点已支持集群版本 { $allowed }，而集群版本为 { $version }
+upgrade-other-nodes-all = 请升级其他节点。所有成员都必须运行。
+max-cluster-version-holds = max_cluster_version 使此节点保持在集群版本 { $version }
+remove-setting-when-you = 不再需要回滚时，请删除该设置。
+clients-such-subscribe-group = { $example } 等客户端订阅了命名空间 { $namespace } 分组 { $group } 中的 { $name }，但没有人注册它
+start-service-or-correct = 启动该服务，或在客户端中更正它的名称。
+there-service-group-namespace = 命名空间 { $namespace } 的分组 { $group } 中有服务 { $name }。请在客户端或服务中改为一致的设置。
+group-namespace-lost-all = 命名空间 { $namespace } 分组 { $group } 中的 { $name } 丢失了所有实例
+clients-call-no-instance = 命名空间 { $namespace } 分组 { $group } 中 { $name } 的 { $count } 个实例都不可调用：不健康、已禁用或权重为 0
+tells-why = `{ $command }` 可说明原因。
+clients-such-cannot-keep = { $ip }（{ $agent }）等客户端无法把命名空间 { $namespace } 分组 { $group } 中 { $name } 的列表保存到磁盘，因为名称太长
+if-such-client-starts = 如果这样的客户端在无法访问任何节点时启动，就找不到该服务。请使用更短的名称。
+user = 用户 { $user }
+new-connections = 来自 { $source } 的新连接
+new-connections-in-list = 新连接
+caller-share-with-example = { $caller } 占 { $percent } %，例如来自 { $host }（{ $program }）
+caller-share = { $caller } 占 { $percent } %
+node-overloaded-busy-connections = 此节点过载，繁忙的连接需等待 { $millis } 毫秒。负载最高的调用方：{ $callers }
+look-loop-requests-callers = 请检查这些调用方是否在循环发送请求。如果负载正常，请为节点增加 CPU（docs/concepts/overload.md）。
+client-never-acknowledged-push = 位于 { $host } 的客户端（{ $program }）从未确认推送，因此仍在使用旧列表
+upgrade-nacos-sdk-go = 请将 nacos-sdk-go 升级到 2.3.5 或更高版本。2.2.9 会丢弃所有推送，且自称 v2.2.7。
+look-errors-log-sdk = 请在其 SDK 的日志中查找错误。
+group-namespace-comes-goes = 命名空间 { $namespace } 分组 { $group } 中 { $name } 的实例 { $address } 反复出现和消失
+requests-refused-count = 来自 { $from } 的 { $count } 个请求（{ $operation }，{ $target }）被拒绝：{ $why }
+give-client-user-permission = 为客户端配置具有此权限的用户（docs/guides/authentication.md），或停止该客户端。
+certificate-expired = 用于 { $users } 的证书已过期
+certificate-expires-days = 用于 { $users } 的证书将在 { $days } 天后过期
+renew-files-node-loads = 请更新证书文件。节点无需重启即可加载。
+
+## `roster doctor`: what a comparison of nodes finds
+
+nodes-differ-setting-auth = 节点的 `auth` 设置不一致：{ $all }
+give-all-nodes-same = 请为所有节点设置相同的值。只要有一个节点没有 `auth = on`，任何人都能修改整个集群。
+roster-migrate-status-names = `roster migrate status` 会列出具体内容。
+migration-blocker = 迁移存在阻碍：{ $summary }
+does-not-answer-other = { $node } 不回答其他节点
+check-log-load = 检查它的日志和负载。
+nodes-different-lists-instances = 节点的实例列表不一致：{ $groups }
+check-network-between-them = 检查它们之间的网络。在每个节点上运行 `roster cluster status` 可查看缺少的内容。
+
+## Losses of instances
+
+host = 在主机 { $host } 上
+zone = 在可用区 { $zone } 中
+node = 随节点 { $node }{" "}
+services-lost-instances-ago = { $count } 个服务于 { $ago }前{ $place }丢失了 { $lost } 个实例
+lost-only-instance-ago = { $name } 于 { $ago }前丢失了唯一的实例
+lost-instances-ago = { $name } 于 { $ago }前丢失了 { $had } 个实例中的 { $lost } 个
+loss-and-effect = { $what }；{ $hurt }
+loss-with-failover = { $what }；{ $hurt }；已故障转移到站点 { $sites }
+it = 它
+them = 它们
+nobody-subscribes = 没有客户端订阅{ $it }
+one-client-subscribes = 1 个客户端订阅{ $it }
+clients-subscribe = { $subscribers } 个客户端订阅{ $it }
+one-service-calls = 1 个服务调用{ $it }
+services-call = { $callers } 个服务调用{ $it }
+
+## Origins
+
+node-nacos-ended-rosters = Nacos 的一个节点已退出，因此 Roster 的实例在 Nacos 中被冻结至 { $until }，若其节点重启则更久；即使实例停止或摘流，仍会收到调用

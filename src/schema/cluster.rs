@@ -1,0 +1,298 @@
+//! The nodes of the cluster, and the Raft group.
+
+use std::collections::BTreeMap;
+
+use compact_str::CompactString;
+use roster_model::Millis;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// The cluster as one node sees it.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ClusterStatus {
+    /// The node that was asked.
+    pub node: LocalNodeStatus,
+    /// The other members.
+    pub members: Vec<PeerNodeStatus>,
+    /// The Raft group.
+    pub raft: RaftGroupStatus,
+}
+
+/// Where a node is between its start and its stop.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum NodePhase {
+    /// It loads the instances of the other nodes, and refuses clients.
+    Loading,
+    /// It serves clients.
+    Serving,
+    /// It is about to stop.
+    Leaving,
+}
+
+/// What a node's failure detector says about another node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum PeerState {
+    /// Its heartbeats arrive.
+    Up,
+    /// Its heartbeats do not arrive at this node, but a majority may still get them.
+    Suspect,
+    /// A majority of the voters no longer gets its heartbeats.
+    Down,
+}
+
+/// The node that was asked.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct LocalNodeStatus {
+    /// The id of its data directory.
+    pub id: String,
+    /// Identifies this run of the node. Each restart gets a higher number.
+    pub since: u64,
+    /// Its main address.
+    pub address: CompactString,
+    /// Whether it serves clients.
+    pub phase: NodePhase,
+    /// Whether it is a non-voter.
+    #[serde(default)]
+    pub non_voter: bool,
+    /// The newest cluster version that it understands.
+    pub newest_version: Option<u32>,
+}
+
+/// Another member, as the node that was asked sees it.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct PeerNodeStatus {
+    /// Its main address.
+    pub address: CompactString,
+    /// The id of its data directory. Null if it was never heard.
+    pub id: Option<String>,
+    /// Identifies its current run. Null if it was never heard.
+    pub since: Option<u64>,
+    /// Whether it is up.
+    pub state: PeerState,
+    /// Whether it serves clients.
+    pub phase: NodePhase,
+    /// Whether it is a non-voter.
+    #[serde(default)]
+    pub non_voter: bool,
+    /// Whether its clock differs much from that of the node that was asked.
+    pub skewed: bool,
+    /// Whether a stream to it is open.
+    pub linked: bool,
+    /// The milliseconds since its last message. Null if it was never heard.
+    pub heard: Option<Millis>,
+    /// The number of publications that it owns.
+    pub owns: usize,
+    /// The number of changes that it has not acknowledged yet.
+    pub behind: usize,
+    /// The milliseconds since it last confirmed that it has all publications of the node that was asked.
+    pub verified: Option<Millis>,
+    /// The milliseconds since the node that was asked last confirmed that it has all publications of this member.
+    pub has_all: Option<Millis>,
+}
+
+/// How a node takes part in the Raft group.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct RaftGroupStatus {
+    /// `waiting`, `member`, `broken` or `removed`.
+    pub part: CompactString,
+    /// Why the node is not a member.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub why: Option<String>,
+    /// What the node has found wrong.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub problems: Vec<RaftProblem>,
+    /// What the node knows as a member. It is missing otherwise.
+    #[serde(flatten)]
+    pub member: Option<RaftMemberStatus>,
+}
+
+/// A problem that a node has found by itself.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct RaftProblem {
+    /// A word for programs, such as `no_quorum`.
+    pub kind: CompactString,
+    /// What is wrong, and what to do.
+    pub text: String,
+}
+
+/// What a member of the Raft group knows.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct RaftMemberStatus {
+    /// The id of the group, in hexadecimal.
+    pub group: String,
+    /// The id of this member.
+    pub id: u64,
+    /// `leader`, `follower`, `candidate`, `non-voter`, or `learner` while the node joins.
+    pub role: CompactString,
+    /// The newest term that it knows.
+    pub term: u64,
+    /// The main address of the leader that it knows. That node may be dead.
+    pub leader: Option<String>,
+    /// Only on the leader: the milliseconds since a quorum last confirmed it.
+    pub quorum_ago: Option<Millis>,
+    /// The milliseconds since it last accepted a message of a leader.
+    pub leader_ago: Option<Millis>,
+    /// The index of its last log entry.
+    pub last: Option<u64>,
+    /// The index of the last entry that it knows to be committed.
+    pub committed: Option<u64>,
+    /// The index of the last entry that it has applied.
+    pub applied: Option<u64>,
+    /// The index of the last entry in its newest snapshot.
+    pub snapshot: Option<u64>,
+    /// The index of the last entry that it has deleted from its log.
+    pub purged: Option<u64>,
+    /// The hash of the applied state, in hexadecimal.
+    pub hash: String,
+    /// The number of keys in the applied state.
+    pub pairs: usize,
+    /// The cluster version.
+    pub version: Option<u32>,
+    /// All members, including non-voters.
+    pub voters: Vec<RaftMemberEntry>,
+}
+
+/// A member of the Raft group.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct RaftMemberEntry {
+    /// The id of the member.
+    pub id: u64,
+    /// Its main address.
+    pub address: String,
+    /// The id of its data directory.
+    pub node: String,
+    /// Whether it votes now. A new voter does not vote until it has caught up.
+    pub votes: bool,
+    /// Whether it is meant to stay without a vote.
+    #[serde(default)]
+    pub non_voter: bool,
+    /// Only on the leader: the index of the last log entry that this member has.
+    pub matched: Option<u64>,
+}
+
+/// What a node says about itself. A node of an earlier release reports only its connections and its load.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct NodeReport {
+    /// Its main address.
+    pub address: CompactString,
+    /// The number of its gRPC connections of clients.
+    pub connections: u64,
+    /// The share of its machine's processors that is in use, from 0 to 1.
+    pub cpu: f64,
+    /// The load average of its machine in the last minute.
+    pub load: f64,
+    /// The version of Roster that it runs.
+    pub release: Option<String>,
+    /// The number of instances in its lists, which is the same on all nodes that are up to date. Null while it counts them.
+    pub instances: Option<u64>,
+    /// The memory of its process, if the operating system tells.
+    pub resident_bytes: Option<u64>,
+    /// The index of the last Raft log entry that it has applied.
+    pub applied: Option<u64>,
+    /// The main addresses of the members whose heartbeats it does not get.
+    pub unreachable: Vec<String>,
+}
+
+/// Names a node.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct MemberRequest {
+    /// The main address of the node.
+    #[schemars(example = &"127.0.0.1:1")]
+    pub address: CompactString,
+}
+
+/// Makes another node the Raft leader.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct TransferRequest {
+    /// The main address of the new leader. Default: any other voter.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(example = &"127.0.0.1:1")]
+    pub address: Option<CompactString>,
+}
+
+/// Confirms a change of the members or of the leader.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct MemberResponse {
+    /// The Raft id of the member that the change was about.
+    pub id: u64,
+}
+
+/// Confirms that the node has begun to write a snapshot.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct SnapshotResponse {
+    /// Always true.
+    pub begun: bool,
+}
+
+/// The result of a rebalancing of connections.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct RebalanceReport {
+    /// Whether no node has more than 5 % above the average now.
+    pub balanced: bool,
+    /// The gRPC connections by the main address of their node, before the first round.
+    pub before: BTreeMap<CompactString, u64>,
+    /// The same after the last round.
+    pub after: BTreeMap<CompactString, u64>,
+}
+
+/// Compares values of a backup with the cluster, and may restore them.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct RestoreNamespaceRequest {
+    /// The namespace that all values belong to.
+    #[schemars(example = &"public")]
+    pub namespace: String,
+    /// The values: a MessagePack list in Base64.
+    #[schemars(example = &"kA==")]
+    pub content: String,
+    /// Writes the values that differ. Without it, they are only compared.
+    #[serde(default)]
+    pub apply: bool,
+}
+
+/// What a restore has done, or would do.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct RestoreNamespaceResponse {
+    /// The result for each value.
+    pub values: Vec<RestoredValue>,
+}
+
+/// What a restore does with one value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum RestoreAction {
+    /// The cluster lacks the value.
+    Create,
+    /// The cluster has another value.
+    Replace,
+    /// The cluster has the same value.
+    Keep,
+}
+
+/// The result of a restore for one value.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct RestoredValue {
+    /// Its kind and its name, such as `config DEFAULT_GROUP:orders.yaml`.
+    pub name: String,
+    /// What was done, or would be done.
+    pub action: RestoreAction,
+    /// Why the action has failed.
+    pub error: Option<String>,
+}

@@ -1,0 +1,518 @@
+//! Configs: their versions, changes, comparisons and listeners.
+
+use compact_str::CompactString;
+use roster_model::{Audience, ChangedBy, Config, Millis};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// Names a config in a request.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ConfigReference {
+    /// The namespace. Default: `public`.
+    #[serde(default)]
+    #[schemars(example = &"public")]
+    pub namespace: CompactString,
+    /// The group. Default: `DEFAULT_GROUP`.
+    #[serde(default)]
+    #[schemars(example = &"DEFAULT_GROUP")]
+    pub group: CompactString,
+    /// The name of the config.
+    #[schemars(example = &"orders.yaml")]
+    pub data_id: CompactString,
+}
+
+impl ConfigReference {
+    /// The names as the parameters of a query.
+    pub fn query(&self) -> [(&'static str, &str); 3] {
+        [("namespace", &self.namespace), ("group", &self.group), ("dataId", &self.data_id)]
+    }
+}
+
+/// One version of a config or of a gray release, without its content.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ConfigVersion {
+    /// The names of the config.
+    #[serde(flatten)]
+    pub config: ConfigReference,
+    /// A number that identifies the config until it is removed. The Nacos API exports configs by it.
+    #[serde(default)]
+    pub id: u64,
+    /// The name of the gray release. Empty for the config itself.
+    pub gray: CompactString,
+    /// The addresses or the tag of the clients of the gray release.
+    pub gray_clients: CompactString,
+    /// The format of the content, such as `yaml`.
+    pub format: CompactString,
+    /// What the config is for.
+    pub description: CompactString,
+    /// Its application.
+    pub app: CompactString,
+    /// Its tags, separated by commas.
+    pub tags: CompactString,
+    /// The MD5 of the content.
+    pub md5: CompactString,
+    /// The number of this version. Later versions have higher numbers.
+    pub revision: u64,
+    /// The size of the content.
+    pub bytes: usize,
+    /// When this version was written, in milliseconds since 1970.
+    pub changed_at: Millis,
+    /// Who wrote this version, and why.
+    #[serde(flatten)]
+    pub by: ChangeAuthor,
+}
+
+impl From<&Config> for ConfigVersion {
+    fn from(Config { key, audience, md5, revision, serial, attributes, changed, content }: &Config) -> Self {
+        let gray_clients = match audience {
+            Audience::All => CompactString::default(),
+            Audience::Beta(clients) | Audience::Tag(clients) => clients.clone(),
+        };
+        Self {
+            config: ConfigReference {
+                namespace: key.namespace.clone(),
+                group: key.group.clone(),
+                data_id: key.id.clone(),
+            },
+            id: *serial,
+            gray: audience.gray_name(),
+            gray_clients,
+            format: attributes.format.name().into(),
+            description: attributes.description.clone().unwrap_or_default(),
+            app: attributes.app.clone().unwrap_or_default(),
+            tags: attributes.tags.clone().unwrap_or_default(),
+            md5: md5.clone(),
+            revision: *revision,
+            bytes: content.len(),
+            changed_at: changed.at,
+            by: changed.into(),
+        }
+    }
+}
+
+/// Who changed a config, and why.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ChangeAuthor {
+    /// The user who was logged in. Empty if there was none.
+    pub user: CompactString,
+    /// The IP address of the client.
+    pub address: CompactString,
+    /// The name that the client gave for itself. Nobody has checked it.
+    pub author: CompactString,
+    /// The reason for the change.
+    pub message: CompactString,
+}
+
+impl From<&ChangedBy> for ChangeAuthor {
+    fn from(by: &ChangedBy) -> Self {
+        let ChangedBy { user, address, author, message, .. } = by.clone();
+        Self { user, address, author, message }
+    }
+}
+
+impl ChangeAuthor {
+    /// The user, or the address of the client if nobody was logged in.
+    pub fn name(&self) -> &str {
+        if self.user.is_empty() { &self.address } else { &self.user }
+    }
+}
+
+/// One version of a config with its content.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ConfigDocument {
+    /// The version.
+    #[serde(flatten)]
+    pub version: ConfigVersion,
+    /// The content.
+    pub content: String,
+}
+
+/// A version in the history of a config.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct HistoricalVersion {
+    /// The version.
+    #[serde(flatten)]
+    pub version: ConfigVersion,
+    /// Whether clients get this version now.
+    pub current: bool,
+    /// Set if the version ended because the config or the gray release was removed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub removed: Option<ConfigRemoval>,
+}
+
+/// The removal of a config or of a gray release.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ConfigRemoval {
+    /// The time, in milliseconds since 1970.
+    pub at: Millis,
+    /// Who removed it, and why.
+    #[serde(flatten)]
+    pub by: ChangeAuthor,
+}
+
+/// The clients on all nodes that listen to a config.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ConfigListenerList {
+    /// The listeners, beginning with those that lack their current content.
+    pub listeners: Vec<ConfigListenerEntry>,
+    /// The nodes that are not down but did not answer, so that their part is missing.
+    pub silent_nodes: Vec<CompactString>,
+    /// The nodes that are down.
+    pub down_nodes: Vec<CompactString>,
+}
+
+/// A client that listens to a config.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ConfigListenerEntry {
+    /// The IP address of the client.
+    pub address: String,
+    /// The tag of the client, by which a gray release may choose it.
+    pub tag: String,
+    /// The name and the version of its SDK.
+    pub agent: String,
+    /// The name of its application.
+    pub app: String,
+    /// The name of the gray release that the client gets. Empty if it gets the config itself.
+    #[serde(default)]
+    pub gray: CompactString,
+    /// The MD5 of the content that it has.
+    pub md5: String,
+    /// Whether it has the content that it should have.
+    pub current: bool,
+    /// Whether it is a long poll that was told of a change, and whose client has not polled again.
+    pub answered: bool,
+    /// The main address of the node that the client is connected to.
+    pub node: CompactString,
+}
+
+/// Sets the content of a config, or starts a gray release. Attributes that are left out stay as they are.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct PublishRequest {
+    /// The config.
+    #[serde(flatten)]
+    pub config: ConfigReference,
+    /// The new content.
+    #[schemars(example = &"port: 80")]
+    pub content: String,
+    /// The format of the content. Default: as before, or by the extension of the name.
+    #[serde(default)]
+    #[schemars(example = &"yaml")]
+    pub format: CompactString,
+    /// What the config is for.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(example = &"Settings of orders")]
+    pub description: Option<CompactString>,
+    /// Its application.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub app: Option<CompactString>,
+    /// Its tags, separated by commas.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tags: Option<CompactString>,
+    /// Starts a gray release for the clients at these IP addresses, separated by commas.
+    #[serde(default)]
+    pub beta_ips: CompactString,
+    /// Starts a gray release for the clients with this tag.
+    #[serde(default)]
+    pub tag: CompactString,
+    /// Accepts the content even if its syntax is invalid.
+    #[serde(default)]
+    pub skip_check: bool,
+    /// Changes the config only if its content has this MD5. Empty: only if the config does not exist.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub expected_md5: Option<CompactString>,
+    /// The reason for the change.
+    #[serde(default)]
+    #[schemars(example = &"More time for the bank")]
+    pub message: CompactString,
+}
+
+/// Confirms a new content.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct PublishResponse {
+    /// The config, as `namespace:group:dataId`.
+    pub published: String,
+    /// The name of the gray release that has the content. Empty if all clients get it.
+    #[serde(default)]
+    pub gray: CompactString,
+    /// The MD5 of the new content.
+    pub md5: CompactString,
+}
+
+/// Gives the content of a gray release to all clients, and stops the release.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct PromoteRequest {
+    /// The config.
+    #[serde(flatten)]
+    pub config: ConfigReference,
+    /// The name of the gray release: `beta`, or `tag_` and its tag.
+    #[schemars(example = &"beta")]
+    pub gray: CompactString,
+    /// Promotes the gray release only if its content has this MD5.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub expected_md5: Option<CompactString>,
+    /// Promotes it only if the content that it replaces has this MD5. Empty: only if the config does not exist.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub replaced_md5: Option<CompactString>,
+    /// The reason for the change.
+    #[serde(default)]
+    pub message: CompactString,
+}
+
+/// Makes a former version the current one.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct RestoreConfigRequest {
+    /// The config.
+    #[serde(flatten)]
+    pub config: ConfigReference,
+    /// The version to restore.
+    #[schemars(example = 1)]
+    pub revision: u64,
+    /// Changes the config only if its content has this MD5. Empty: only if the config does not exist.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub expected_md5: Option<CompactString>,
+    /// The reason for the change.
+    #[serde(default)]
+    pub message: CompactString,
+}
+
+/// Confirms that a version was restored.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct RestoreConfigResponse {
+    /// The config, as `namespace:group:dataId`.
+    pub restored: String,
+    /// The version whose content the config has now.
+    pub revision: u64,
+}
+
+/// The result of the removal of a config or of a gray release.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct RemoveConfigResponse {
+    /// Whether it existed.
+    pub removed: bool,
+}
+
+/// Compares a draft with the current content of a config. It changes nothing.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct CompareRequest {
+    /// The config. It need not exist.
+    #[serde(flatten)]
+    pub config: ConfigReference,
+    /// The draft.
+    #[schemars(example = &"port: 80")]
+    pub content: String,
+    /// The format by which the syntax is checked. Default: as for a new content.
+    #[serde(default)]
+    pub format: CompactString,
+}
+
+/// How a draft differs from the current content of a config.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct DraftComparison {
+    /// The MD5 of the current content. Empty if the config does not exist.
+    pub md5: CompactString,
+    /// The current version, if the config exists.
+    pub revision: Option<u64>,
+    /// The changes from the current content to the draft.
+    #[serde(flatten)]
+    pub diff: ContentDiff,
+    /// The first mistake in the syntax of the draft.
+    pub syntax_error: Option<SyntaxError>,
+}
+
+/// The first mistake in the syntax of a content.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct SyntaxError {
+    /// The format by which the content was checked.
+    pub format: CompactString,
+    /// The line, from 1.
+    pub line: usize,
+    /// The column in characters, from 1.
+    pub column: usize,
+    /// What is wrong, in English.
+    pub problem: String,
+}
+
+impl std::fmt::Display for SyntaxError {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Self { format, line, column, problem } = self;
+        write!(out, "invalid {format} in line {line}, column {column}: {problem}")
+    }
+}
+
+impl std::error::Error for SyntaxError {}
+
+/// The changes from one content to another, line by line. Both lists are empty if the contents are equal.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ContentDiff {
+    /// The changed parts. Unchanged lines between them are left out.
+    pub hunks: Vec<DiffHunk>,
+    /// The same as text: each hunk's header, and then its lines after `-`, `+` or a space, and one more space.
+    pub lines: Vec<String>,
+}
+
+/// Changed lines, with up to three unchanged lines around each change.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct DiffHunk {
+    /// The first line and the number of lines in both contents, as in a unified diff: `@@ -7,6 +7,7 @@`.
+    pub header: String,
+    /// The lines.
+    pub lines: Vec<DiffLine>,
+}
+
+/// A line that was removed, was added, or is in both contents.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct DiffLine {
+    /// Its number in the first content, from 1. Null if it was added.
+    pub before: Option<u32>,
+    /// Its number in the second content, from 1. Null if it was removed.
+    pub after: Option<u32>,
+    /// The line without its line break.
+    pub text: String,
+}
+
+impl DiffLine {
+    /// `-` for a removed line, `+` for an added one, and a space for an unchanged one.
+    pub fn sign(&self) -> char {
+        match (self.before, self.after) {
+            (Some(_), None) => '-',
+            (None, _) => '+',
+            (Some(_), Some(_)) => ' ',
+        }
+    }
+}
+
+/// Copies a config, without its tags and gray releases.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct CloneRequest {
+    /// The config to copy.
+    #[serde(flatten)]
+    pub config: ConfigReference,
+    /// The namespace of the copy. Somebody must have created it. Default: that of the config.
+    #[serde(default)]
+    #[schemars(example = &"public")]
+    pub to_namespace: CompactString,
+    /// The group of the copy. Default: that of the config.
+    #[serde(default)]
+    pub to_group: CompactString,
+    /// The name of the copy. Default: that of the config.
+    #[serde(default)]
+    #[schemars(example = &"copy.yaml")]
+    pub to_data_id: CompactString,
+    /// Replaces a config that has the names of the copy. Without it, such a config is an error.
+    #[serde(default)]
+    pub overwrite: bool,
+}
+
+/// Imports the configs in a zip file that Nacos or Roster has exported.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ImportRequest {
+    /// The namespace that gets the configs. Somebody must have created it. Default: `public`.
+    #[serde(default)]
+    #[schemars(example = &"public")]
+    pub namespace: CompactString,
+    /// The zip file in Base64.
+    #[schemars(example = EXAMPLE_ZIP)]
+    pub content: String,
+    /// Replaces the configs that exist. Without it, they are skipped.
+    #[serde(default)]
+    pub overwrite: bool,
+}
+
+/// A zip file with `DEFAULT_GROUP/imported.yaml`, in Base64.
+const EXAMPLE_ZIP: &str = "UEsDBBQAAAAAAAAAIQBCSqloCAAAAAgAAAAbAAAAREVGQVVMVF9HUk9VUC9pbXBvcnRlZC55YW1scG9ydDogODBQSw\
+    ECFAMUAAAAAAAAACEAQkqpaAgAAAAIAAAAGwAAAAAAAAAAAAAAgAEAAAAAREVGQVVMVF9HUk9VUC9pbXBvcnRlZC55\
+    YW1sUEsFBgAAAAABAAEASQAAAEEAAAAAAA==";
+
+/// What an import would do.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ImportPreview {
+    /// The configs in the zip file.
+    pub configs: Vec<PlannedImport>,
+    /// The files in the zip that are no configs.
+    pub ignored: Vec<String>,
+}
+
+/// What an import would do with one config.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct PlannedImport {
+    /// The group.
+    pub group: CompactString,
+    /// The name of the config.
+    pub data_id: CompactString,
+    /// The format of its content.
+    pub format: CompactString,
+    /// The size of its content.
+    pub bytes: usize,
+    /// What would happen.
+    pub action: ImportAction,
+}
+
+/// What an import does with one config.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum ImportAction {
+    /// The config does not exist yet.
+    Create,
+    /// The config already has this content.
+    Same,
+    /// The config has another content, which stays.
+    Skip,
+    /// The config has another content, which is replaced.
+    Overwrite,
+}
+
+impl ImportAction {
+    /// The action for a content with the MD5 `imported`. `existing` is the MD5 of the config, if that exists.
+    pub fn of(existing: Option<&str>, imported: &str, overwrite: bool) -> Self {
+        match existing {
+            None => Self::Create,
+            Some(existing) if existing == imported => Self::Same,
+            Some(_) if overwrite => Self::Overwrite,
+            Some(_) => Self::Skip,
+        }
+    }
+}
+
+/// What an import has done.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ImportResponse {
+    /// The number of configs that were written.
+    pub imported: usize,
+    /// The configs that existed, and stay as they were.
+    pub skipped: Vec<SkippedConfig>,
+}
+
+/// A config that an import has left as it was.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct SkippedConfig {
+    /// The group.
+    pub group: CompactString,
+    /// The name of the config.
+    pub data_id: CompactString,
+}

@@ -1,0 +1,311 @@
+//! What broke, why, whom it hurts, and how it developed. Sentences are in the language of `Accept-Language`.
+
+use compact_str::CompactString;
+use roster_model::Millis;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::ServiceName;
+
+/// What is wrong with the cluster and its clients.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct DoctorReport {
+    /// The findings, beginning with serious ones and with causes.
+    pub findings: Vec<DoctorFinding>,
+    /// The nodes that answered.
+    pub nodes: Vec<CompactString>,
+}
+
+/// A problem, and what to do.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct DoctorFinding {
+    /// Whether something does not work now. Otherwise it may fail later.
+    pub serious: bool,
+    /// A word for programs, such as `no_quorum`.
+    pub kind: String,
+    /// What is wrong.
+    pub problem: String,
+    /// What to do.
+    pub advice: String,
+    /// The nodes that found it. Empty if it is about the cluster as a whole.
+    pub nodes: Vec<CompactString>,
+}
+
+/// What happened to some instances, from the flight recorders of all nodes.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ExplainResponse {
+    /// The state of the instances and its cause, as sentences.
+    pub answer: Vec<String>,
+    /// The matching instances that are registered now.
+    pub instances: Vec<RegisteredInstance>,
+    /// The events, the oldest first.
+    pub events: Vec<RecordedEvent>,
+    /// Since when events are recorded, in milliseconds since 1970.
+    pub begins: Millis,
+    /// The time of the response, in milliseconds since 1970.
+    pub now: Millis,
+    /// Whether there are older events that match.
+    pub cut: bool,
+    /// The nodes that are not down but did not answer, so that their part is missing.
+    pub silent_nodes: Vec<CompactString>,
+    /// The nodes that are down.
+    pub down_nodes: Vec<CompactString>,
+}
+
+/// An instance that is registered now.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct RegisteredInstance {
+    /// The id of the namespace.
+    pub namespace: CompactString,
+    /// The group.
+    pub group: CompactString,
+    /// The name of its service.
+    pub service: CompactString,
+    /// The IP address or host name of the instance.
+    pub ip: CompactString,
+    /// The port of the instance.
+    pub port: u16,
+    /// The cluster of the instance.
+    pub cluster_name: CompactString,
+    /// Whether it is healthy.
+    pub healthy: bool,
+    /// Whether clients get it in their lists.
+    pub enabled: bool,
+    /// The other registry from which it is imported.
+    pub origin: Option<CompactString>,
+    /// Its share of the calls.
+    pub weight: f64,
+}
+
+/// Something that happened to an instance, a service or a node.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct RecordedEvent {
+    /// The time, in milliseconds since 1970.
+    pub at: Millis,
+    /// The namespace of the service, if the event is about one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub namespace: Option<CompactString>,
+    /// The group of the service.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub group: Option<CompactString>,
+    /// The name of the service.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub service: Option<CompactString>,
+    /// The IP address of the instance, if the event is about one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ip: Option<CompactString>,
+    /// The port of the instance.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub port: Option<u16>,
+    /// The cluster of the instance.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cluster_name: Option<CompactString>,
+    /// The kind of event, such as `registered`.
+    pub event: CompactString,
+    /// The kind of its cause.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cause: Option<CompactString>,
+    /// The event as a sentence.
+    pub text: String,
+    /// The nodes that recorded it.
+    pub nodes: Vec<CompactString>,
+    /// When the last subscriber had the new list, in milliseconds since 1970.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub acknowledged: Option<Millis>,
+    /// The user who caused it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub user: Option<CompactString>,
+    /// For a change by an operator: the values that it replaced.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub before: Option<ReplacedValues>,
+}
+
+/// The values of an instance before an operator changed them. Values that did not change are left out.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ReplacedValues {
+    /// The former weight.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub weight: Option<f64>,
+    /// Whether the instance was enabled.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub enabled: Option<bool>,
+    /// False if the change was a drain.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub drained: Option<bool>,
+}
+
+/// The subscribing clients that a search has found on all nodes.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ClientSearchResult {
+    /// The clients.
+    pub clients: Vec<FoundClient>,
+    /// Whether there may be more.
+    pub cut: bool,
+    /// The nodes that are not down but did not answer, so that their part is missing.
+    pub silent_nodes: Vec<CompactString>,
+}
+
+/// A client that subscribes to services.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct FoundClient {
+    /// The main address of the node that the client is connected to.
+    pub node: CompactString,
+    /// The id of the client.
+    pub client: String,
+    /// The name and the version of its SDK.
+    pub agent: String,
+    /// The name of its application.
+    pub app: String,
+    /// The first services that it subscribes to.
+    pub services: Vec<ServiceName>,
+    /// The number of all services that it subscribes to.
+    pub count: usize,
+}
+
+/// The services that have lost instances, the worst first.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct IncidentList {
+    /// Losses with a common cause are one incident.
+    pub incidents: Vec<LossIncident>,
+    /// The nodes that are not down but did not answer, so that their part is missing.
+    pub silent_nodes: Vec<CompactString>,
+}
+
+/// What the losses of an incident have in common.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum IncidentCause {
+    /// The instances were connected to the same Roster node.
+    Node,
+    /// The instances were in the same zone.
+    Zone,
+    /// The instances had the same IP address.
+    Host,
+}
+
+/// Losses that began at about the same time, and have something in common.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct LossIncident {
+    /// The incident as a sentence.
+    pub text: String,
+    /// What the losses have in common. Null for a single loss.
+    pub cause: Option<IncidentCause>,
+    /// The IP address, if the cause is a host.
+    pub host: Option<CompactString>,
+    /// The services that have lost instances.
+    pub services: Vec<AffectedService>,
+}
+
+/// A service that has lost instances.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct AffectedService {
+    /// Its name.
+    pub service: ServiceName,
+    /// The number of lost instances.
+    pub lost: usize,
+    /// The number of remaining instances.
+    pub left: usize,
+    /// Whether no callable instance is left.
+    pub outage: bool,
+    /// The time, in milliseconds since 1970.
+    pub at: Millis,
+    /// The number of its subscribers.
+    pub subscribers: u64,
+    /// The first of its callers.
+    pub callers: Vec<DependencyEntry>,
+}
+
+/// Who calls a service and what it calls, judging by subscriptions.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct DependencyList {
+    /// The number of its subscribers.
+    pub subscribers: u64,
+    /// The callers with the most connections.
+    pub callers: Vec<DependencyEntry>,
+    /// The callees with the most connections.
+    pub callees: Vec<DependencyEntry>,
+    /// The nodes that are not down but did not answer, so that their part is missing.
+    pub silent_nodes: Vec<CompactString>,
+}
+
+/// A caller or a callee.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct DependencyEntry {
+    /// Its service. Null for a caller that registers none.
+    pub service: Option<ServiceName>,
+    /// For a caller without a service: its application or its IP address.
+    pub app: CompactString,
+    /// The number of connections.
+    pub clients: u64,
+}
+
+/// The instances of a service over time.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ServiceTrendReport {
+    /// Each point is valid until the next one.
+    pub points: Vec<ServiceTrendPoint>,
+    /// The changes by operators.
+    pub marks: Vec<TrendMark>,
+}
+
+/// The instances of a service at one time.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ServiceTrendPoint {
+    /// The time, in milliseconds since 1970.
+    pub at: Millis,
+    /// The number of instances.
+    pub instances: usize,
+    /// The number of healthy instances.
+    pub healthy: usize,
+}
+
+/// A change by an operator.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct TrendMark {
+    /// The time, in milliseconds since 1970.
+    pub at: Millis,
+    /// The change as a sentence.
+    pub text: String,
+}
+
+/// The load of the cluster over time.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ClusterTrendReport {
+    /// The points, the oldest first.
+    pub points: Vec<ClusterTrendPoint>,
+    /// The nodes that are not down but did not answer, so that their part is missing.
+    pub silent_nodes: Vec<CompactString>,
+}
+
+/// The load of the cluster at one time.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ClusterTrendPoint {
+    /// The time, in milliseconds since 1970.
+    pub at: Millis,
+    /// The number of instances.
+    pub instances: u64,
+    /// The number of gRPC connections of clients.
+    pub connections: u64,
+    /// The mean delay of the pushes since the point before, in milliseconds. Null without pushes.
+    pub mean_push: Option<Millis>,
+    /// The longest delay of these pushes, in milliseconds.
+    pub slowest_push: Option<Millis>,
+}

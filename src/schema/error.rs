@@ -1,0 +1,138 @@
+//! The body of all errors, and their codes.
+
+use std::collections::BTreeMap;
+
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
+use serde::{Deserialize, Serialize};
+use strum::{IntoStaticStr, VariantArray};
+
+/// Why a request has failed.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct ErrorResponse {
+    /// The HTTP status of the response.
+    #[serde(default)]
+    pub code: u16,
+    /// The kind of error, for programs.
+    #[serde(default)]
+    #[schemars(schema_with = "known_or_later_code")]
+    pub reason: ErrorCode,
+    /// What is wrong and what to do, for people, in the language of `Accept-Language`. It may change in any release.
+    pub message: String,
+    /// The values that the description of the reason names, such as `user` or `limit`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub details: BTreeMap<String, String>,
+}
+
+/// The schema of a reason. It allows any text, so that a generated client accepts the codes of later releases.
+fn known_or_later_code(generator: &mut SchemaGenerator) -> Schema {
+    json_schema!({"anyOf": [generator.subschema_for::<ErrorCode>(), {"type": "string"}]})
+}
+
+/// The kind of an error. A code keeps its name and its meaning. Later releases may add codes.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, IntoStaticStr, VariantArray,
+)]
+#[serde(rename_all = "kebab-case")]
+#[strum(serialize_all = "kebab-case")]
+pub enum ErrorCode {
+    /// A parameter is missing or invalid, and no other code fits.
+    InvalidRequest,
+    /// The parameter `name` is blank.
+    ParameterBlank,
+    /// The parameter `name` is longer than `limit`.
+    ParameterTooLong,
+    /// The parameter `name` has characters that are not allowed.
+    ParameterCharacters,
+    /// The operation has no parameter `name`. It has those in `known`.
+    UnknownParameter,
+    /// The number `name` is not between `min` and `max`.
+    OutOfRange,
+    /// The parameter `after` is not the `next` of an earlier page.
+    InvalidCursor,
+    /// The body has more than `limit` bytes.
+    BodyTooLarge,
+    /// The login is missing, or the user or the password is wrong.
+    NotLoggedIn,
+    /// The token is invalid or was revoked.
+    TokenInvalid,
+    /// The token has expired.
+    TokenExpired,
+    /// The `user` lacks a permission.
+    PermissionDenied,
+    /// A page of another site may have sent the request.
+    CrossSiteRequest,
+    /// The old password is missing or wrong.
+    OldPasswordWrong,
+    /// A new password has fewer than `min` characters, or more than `max` bytes.
+    InvalidPassword,
+    /// The `name` of a user or a role is blank, longer than `limit` bytes, or has a colon.
+    InvalidAccountName,
+    /// The resource of a permission is malformed.
+    InvalidResource,
+    /// The `role` of admins needs no permissions.
+    AdminRole,
+    /// The `user` exists already.
+    UserExists,
+    /// The `user` does not exist.
+    UserNotFound,
+    /// No user has the `role`.
+    RoleNotFound,
+    /// The `user` has the `role` already.
+    RoleAssigned,
+    /// The `user` does not have the `role`.
+    RoleNotAssigned,
+    /// The `role` does not have this permission.
+    PermissionNotFound,
+    /// The `user` is the last admin.
+    LastAdmin,
+    /// The cluster has an admin already.
+    AdminExists,
+    /// A limit or a quota is reached.
+    LimitReached,
+    /// The `namespace` exists already.
+    NamespaceExists,
+    /// Nobody created the `namespace`.
+    NamespaceNotFound,
+    /// The `service` does not exist.
+    ServiceNotFound,
+    /// The `service` takes no persistent instances.
+    ServiceIsEphemeral,
+    /// The `service` takes no ephemeral instances.
+    ServiceIsPersistent,
+    /// The service has no instance with this `address` and `cluster`.
+    InstanceNotFound,
+    /// The client of the instance publishes the metadata `key`, so an override cannot remove it.
+    MetadataPublished,
+    /// The `config` does not exist.
+    ConfigNotFound,
+    /// The `config` has no version with this `revision`.
+    RevisionNotFound,
+    /// The `config` has no gray release with the name `gray`.
+    GrayReleaseNotFound,
+    /// The `config` exists already.
+    ConfigExists,
+    /// The `config` no longer has the expected MD5.
+    ConfigChanged,
+    /// The content has more `bytes` than the `limit`.
+    ConfigTooLarge,
+    /// The content is no valid `format`. `line` and `column` count from 1, and `problem` says what is wrong.
+    InvalidSyntax,
+    /// The operation needs the flight recorder, which is off.
+    RecorderOff,
+    /// Blockers refuse a step of a migration, or the change of a link.
+    Blocked,
+    /// Another registry cannot be reached, or refuses a request.
+    OriginFailed,
+    /// The current state does not allow the change, and no other code fits.
+    Conflict,
+    /// The Raft group cannot be written to. Nothing was changed.
+    NoQuorum,
+    /// The node is starting, stopping or busy. Nothing was changed. Try again, or use another node.
+    Unavailable,
+    /// The change may have been made, or may still be made. Read before you repeat it.
+    OutcomeUnknown,
+    /// An error in the node. Clients treat a code that they do not know in the same way.
+    #[default]
+    #[serde(other)]
+    Internal,
+}

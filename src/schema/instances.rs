@@ -1,0 +1,408 @@
+//! Instances: their lists, registrations, overrides and drains.
+
+use std::collections::BTreeMap;
+
+use compact_str::CompactString;
+use roster_model::{Instance, Millis, ServiceKey};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::ServiceReference;
+
+/// An instance as Nacos clients see it.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Host {
+    /// Its id.
+    pub instance_id: String,
+    /// The IP address or host name of the instance.
+    pub ip: CompactString,
+    /// The port of the instance.
+    pub port: u16,
+    /// Its share of the calls, relative to the other instances.
+    pub weight: f64,
+    /// Whether it is healthy.
+    pub healthy: bool,
+    /// Whether clients get it in their lists.
+    pub enabled: bool,
+    /// False for a persistent instance.
+    pub ephemeral: bool,
+    /// The cluster of the instance.
+    pub cluster_name: CompactString,
+    /// Its service, as `group@@name`.
+    pub service_name: String,
+    /// Its metadata, including what operators have set.
+    pub metadata: BTreeMap<CompactString, CompactString>,
+    /// The milliseconds between two heartbeats over HTTP.
+    pub instance_heart_beat_interval: Millis,
+    /// The milliseconds without a heartbeat after which it is unhealthy.
+    pub instance_heart_beat_time_out: Millis,
+    /// The milliseconds without a heartbeat after which it is removed.
+    pub ip_delete_timeout: Millis,
+    /// How its id was generated, if its metadata says so.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub instance_id_generator: Option<CompactString>,
+}
+
+impl Host {
+    /// Describes an instance of `service`.
+    pub fn new(service: &ServiceKey, instance: &Instance, ephemeral: bool) -> Self {
+        let beat = instance.heart_beat();
+        Self {
+            instance_id: instance.display_id(service).to_string(),
+            ip: instance.ip.clone(),
+            port: instance.port,
+            weight: instance.weight,
+            healthy: instance.healthy,
+            enabled: instance.enabled,
+            ephemeral,
+            cluster_name: instance.cluster.clone(),
+            service_name: service.grouped().to_string(),
+            metadata: instance.metadata.to_map(),
+            instance_heart_beat_interval: beat.interval,
+            instance_heart_beat_time_out: beat.timeout,
+            ip_delete_timeout: beat.delete_timeout,
+            instance_id_generator: instance.id_generator().map(Into::into),
+        }
+    }
+
+    /// Whether clients may call the instance: it is healthy and enabled, and its weight is above 0.
+    pub fn is_callable(&self) -> bool {
+        self.healthy && self.enabled && self.weight > 0.0
+    }
+}
+
+/// The instances of a service as clients see them. It is the `ServiceInfo` of Nacos.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct InstanceList {
+    /// The name of the service.
+    pub name: CompactString,
+    /// The group of the service.
+    pub group_name: CompactString,
+    /// The clusters that were asked for. Empty for all.
+    pub clusters: CompactString,
+    /// For how many milliseconds a client may use the list.
+    pub cache_millis: Millis,
+    /// The time of the list, in milliseconds since 1970. It never goes back.
+    pub last_ref_time: Millis,
+    /// Always empty, as in Nacos.
+    pub checksum: CompactString,
+    /// Always false, as in Nacos.
+    #[serde(rename = "allIPs")]
+    pub all_ips: bool,
+    /// Whether unhealthy instances are shown as healthy, because too few are healthy.
+    pub reach_protection_threshold: bool,
+    /// Always true, as in Nacos.
+    pub valid: bool,
+    /// The enabled instances.
+    pub hosts: Vec<ListedHost>,
+}
+
+/// An instance in an [`InstanceList`].
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ListedHost {
+    /// The instance.
+    #[serde(flatten)]
+    pub host: Host,
+    /// The result of its health check, if it has one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub health_reason: Option<CompactString>,
+    /// Since when the health check has this result, in milliseconds since 1970.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub health_since: Option<Millis>,
+}
+
+/// One page of the instances of a service for operators, the unhealthy ones first.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct InstancePage {
+    /// The id of the namespace.
+    pub namespace: CompactString,
+    /// The group.
+    pub group: CompactString,
+    /// The name of the service.
+    pub service: CompactString,
+    /// False if the service has persistent instances.
+    pub ephemeral: bool,
+    /// The protection threshold of the service, if it has one.
+    pub protect_threshold: Option<f64>,
+    /// The metadata of the service.
+    pub metadata: BTreeMap<CompactString, CompactString>,
+    /// The selector of the service.
+    pub selector: SelectorSettings,
+    /// Numbers of all instances, whatever the filter.
+    pub totals: InstanceTotals,
+    /// The number of instances that match the filter, on all pages.
+    pub count: usize,
+    /// The number of this page, from 1.
+    pub page_no: usize,
+    /// The most instances on a page.
+    pub page_size: usize,
+    /// The instances of this page, including disabled ones.
+    pub instances: Vec<InstanceDetail>,
+    /// The instances that the service has lost. Only the first page has them.
+    pub missing: Vec<MissingInstance>,
+}
+
+/// Chooses the instances for each caller, in the form of Nacos.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct SelectorSettings {
+    /// `none` or `label`.
+    #[serde(rename = "type")]
+    pub kind: CompactString,
+    /// `NONE` or `CMDB`.
+    pub context_type: CompactString,
+    /// The condition, if the type is `label`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub expression: Option<String>,
+    /// The labels that the condition compares.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub labels: Option<Vec<CompactString>>,
+}
+
+/// Numbers of all instances of a service.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct InstanceTotals {
+    /// All instances.
+    pub instances: usize,
+    /// The healthy instances.
+    pub healthy: usize,
+    /// The enabled instances.
+    pub enabled: usize,
+    /// The instances that are healthy and enabled, and have a weight.
+    pub callable: usize,
+    /// The instances that the service has lost.
+    pub missing: usize,
+}
+
+/// An instance, and where it comes from.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct InstanceDetail {
+    /// The instance.
+    #[serde(flatten)]
+    pub host: Host,
+    /// The result of its health check, if it has one.
+    pub health_reason: Option<CompactString>,
+    /// Since when the health check has this result, in milliseconds since 1970.
+    pub health_since: Option<Millis>,
+    /// Whether it was drained.
+    pub drained: bool,
+    /// The id of the client that registered it.
+    pub client: CompactString,
+    /// When it was registered, in milliseconds since 1970. Null for a persistent instance.
+    pub registered_at: Option<Millis>,
+    /// The main address of the node that owns it. Null for a persistent instance, which all nodes have.
+    pub node: Option<CompactString>,
+}
+
+/// An instance that its service has lost.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct MissingInstance {
+    /// The IP address or host name of the instance.
+    pub ip: CompactString,
+    /// The port of the instance.
+    pub port: u16,
+    /// The cluster of the instance.
+    pub cluster_name: CompactString,
+    /// Since when it is missing, in milliseconds since 1970.
+    pub since: Millis,
+    /// Why it is missing, as a sentence.
+    pub reason: String,
+}
+
+/// Registers an instance that needs no heartbeats.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct RegistrationRequest {
+    /// The service.
+    #[serde(flatten)]
+    pub service: ServiceReference,
+    /// The IP address or host name of the instance.
+    #[schemars(example = &"10.0.0.1")]
+    pub ip: CompactString,
+    /// The port of the instance.
+    #[schemars(example = 8080)]
+    pub port: u16,
+    /// The cluster of the instance. Default: `DEFAULT`.
+    #[serde(default)]
+    #[schemars(example = &"DEFAULT")]
+    pub cluster: CompactString,
+    /// Its share of the calls, from 0 to 10000. Default: 1.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(example = 1.0)]
+    pub weight: Option<f64>,
+    /// Whether it is healthy. Default: true.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub healthy: Option<bool>,
+    /// Whether clients get it in their lists. Default: true.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub enabled: Option<bool>,
+    /// With `false`, the instance is persistent: it is stored through Raft, and gets health checks.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ephemeral: Option<bool>,
+    /// Its metadata.
+    #[serde(default)]
+    #[schemars(example = example_metadata())]
+    pub metadata: BTreeMap<CompactString, CompactString>,
+}
+
+fn example_metadata() -> BTreeMap<&'static str, &'static str> {
+    BTreeMap::from([("zone", "a")])
+}
+
+/// Confirms a registration.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct RegistrationResponse {
+    /// Always true.
+    pub registered: bool,
+}
+
+/// The result of a deregistration.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct DeregistrationResponse {
+    /// Whether the instance existed.
+    pub deregistered: bool,
+}
+
+/// Sets values of an instance. They replace the values that its client publishes.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct OverrideRequest {
+    /// The service.
+    #[serde(flatten)]
+    pub service: ServiceReference,
+    /// The IP address or host name of the instance.
+    #[schemars(example = &"10.0.0.1")]
+    pub ip: CompactString,
+    /// The port of the instance.
+    #[schemars(example = 8080)]
+    pub port: u16,
+    /// The cluster of the instance, if several have this address.
+    #[serde(default)]
+    #[schemars(example = &"DEFAULT")]
+    pub cluster: CompactString,
+    /// Its share of the calls, from 0 to 10000.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(example = 1.0)]
+    pub weight: Option<f64>,
+    /// Whether clients get it in their lists.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(example = true)]
+    pub enabled: Option<bool>,
+    /// All metadata that the instance shall have. It must contain each key that the client publishes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub metadata: Option<BTreeMap<CompactString, CompactString>>,
+    /// A value that the client publishes needs no override any more. Without any value, this removes the overrides of
+    /// `weight` and `enabled`.
+    #[serde(default)]
+    pub undo: bool,
+}
+
+/// The values of an instance before and after an override.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct OverrideResponse {
+    /// The values before.
+    pub before: OverridableValues,
+    /// The values afterwards. Null if the instance has gone meanwhile.
+    pub after: Option<OverridableValues>,
+}
+
+/// The values of an instance that an operator can set.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct OverridableValues {
+    /// Its share of the calls.
+    pub weight: f64,
+    /// Whether clients get it in their lists.
+    pub enabled: bool,
+    /// Its metadata.
+    #[serde(default)]
+    pub metadata: BTreeMap<CompactString, CompactString>,
+}
+
+/// Takes an instance out of all lists, and waits until no client uses it.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct DrainRequest {
+    /// The service.
+    #[serde(flatten)]
+    pub service: ServiceReference,
+    /// The IP address or host name of the instance.
+    #[schemars(example = &"10.0.0.1")]
+    pub ip: CompactString,
+    /// The port of the instance.
+    #[schemars(example = 8080)]
+    pub port: u16,
+    /// The seconds to wait for the clients, 600 at most. Default: 60.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(example = 1)]
+    pub timeout: Option<u64>,
+    /// The milliseconds to wait after that, for calls that are on their way. Default: 200.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(example = 200)]
+    pub grace_millis: Option<Millis>,
+    /// Puts a drained instance back into the lists instead.
+    #[serde(default)]
+    pub undo: bool,
+}
+
+/// The result of a drain, or of its undo.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct DrainResponse {
+    /// Whether no client of this cluster uses the instance any more. False after an undo.
+    pub drained: bool,
+    /// The number of instances at this address. 0 if there was nothing to do.
+    pub instances: usize,
+    /// Who may still use the instance. It is missing after an undo.
+    #[serde(flatten)]
+    pub progress: Option<DrainProgress>,
+}
+
+/// How far a drain has got.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct DrainProgress {
+    /// How many milliseconds the drain took.
+    pub millis: Millis,
+    /// The first clients that have not acknowledged a list without the instance.
+    pub waiting: Vec<WaitingClient>,
+    /// The number of all such clients.
+    pub waiting_count: u64,
+    /// For how many milliseconds programs that read lists over HTTP or DNS may still use the instance.
+    pub readers_millis: Millis,
+    /// The nodes that are not down but did not answer, so that their part is missing.
+    pub silent_nodes: Vec<CompactString>,
+    /// The nodes that are down.
+    pub down_nodes: Vec<CompactString>,
+    /// The other registries that may list the instance. This cluster cannot see their subscribers.
+    #[serde(default)]
+    pub unseen_origins: Vec<CompactString>,
+    /// Why Nacos may keep the instance for longer, during a migration.
+    pub warning: Option<String>,
+}
+
+/// A client that may still use a drained instance.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct WaitingClient {
+    /// The main address of the node that the client is connected to.
+    pub node: CompactString,
+    /// The id of the client.
+    pub client: String,
+    /// The name and the version of its SDK.
+    pub agent: String,
+    /// The name of its application.
+    pub app: String,
+    /// For how many milliseconds its acknowledgement has been missing.
+    pub millis: Millis,
+}

@@ -1,0 +1,289 @@
+//! Services and namespaces.
+
+use compact_str::CompactString;
+use roster_model::{Millis, ServiceKey};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// Names a service in a request.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ServiceReference {
+    /// The namespace. Default: `public`.
+    #[serde(default)]
+    #[schemars(example = &"public")]
+    pub namespace: CompactString,
+    /// The group. Default: `DEFAULT_GROUP`.
+    #[serde(default)]
+    #[schemars(example = &"DEFAULT_GROUP")]
+    pub group: CompactString,
+    /// The name of the service, without its group.
+    #[schemars(example = &"orders")]
+    pub service: CompactString,
+}
+
+/// Names a service in a response.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ServiceName {
+    /// The id of the namespace.
+    pub namespace: CompactString,
+    /// The group.
+    pub group: CompactString,
+    /// The name of the service, without its group.
+    pub name: CompactString,
+}
+
+impl From<&ServiceKey> for ServiceName {
+    fn from(key: &ServiceKey) -> Self {
+        let ServiceKey { namespace, group, name } = key.clone();
+        Self { namespace, group, name }
+    }
+}
+
+/// A service in the list of a namespace.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ServiceListEntry {
+    /// Its name.
+    #[serde(flatten)]
+    pub service: ServiceName,
+    /// The number of its instances, without those of linked sites.
+    pub instances: usize,
+    /// The number of its subscribers at the node that was asked.
+    pub subscribers: usize,
+}
+
+/// One page of the services that a search has found.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ServiceSearchResult {
+    /// The services of this page.
+    pub services: Vec<FoundService>,
+    /// The value of the parameter `after` for the next page. Null on the last page.
+    pub next: Option<String>,
+    /// Numbers of all services in the searched namespaces. Null if the user may not list them.
+    pub totals: Option<ServiceTotals>,
+}
+
+/// A service that a search has found.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct FoundService {
+    /// Its name.
+    #[serde(flatten)]
+    pub service: ServiceName,
+    /// The number of its instances, including disabled ones.
+    pub instances: usize,
+    /// The number of its healthy instances.
+    pub healthy: usize,
+    /// The number of instances that are healthy and enabled, and have a weight.
+    pub callable: usize,
+    /// Whether it has lost all instances, or none of them is callable.
+    pub failing: bool,
+    /// The number of instances that it has lost.
+    pub lost: usize,
+    /// Whether the service no longer exists.
+    pub vanished: bool,
+    /// The first unhealthy instances, if the search asked for them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unhealthy: Vec<AddressInCluster>,
+    /// The text that matched the search, such as an address.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub matching: Option<String>,
+}
+
+/// Identifies an instance within its service.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct AddressInCluster {
+    /// The IP address or host name of the instance.
+    pub ip: CompactString,
+    /// The port of the instance.
+    pub port: u16,
+    /// The cluster of the instance.
+    pub cluster: CompactString,
+}
+
+/// Numbers of several services together.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ServiceTotals {
+    /// The number of services.
+    pub services: usize,
+    /// The number of services that nobody can call.
+    pub failing: usize,
+    /// The number of instances.
+    pub instances: usize,
+    /// The number of healthy instances.
+    pub healthy: usize,
+}
+
+/// Sets or removes the protection threshold of a service.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ProtectionRequest {
+    /// The service.
+    #[serde(flatten)]
+    pub service: ServiceReference,
+    /// From 0 to 1. Without it, the service is not protected.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(example = 0.5)]
+    pub threshold: Option<f64>,
+}
+
+/// Confirms a change of the protection threshold.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ProtectionResponse {
+    /// Whether the service has a threshold now.
+    pub protected: bool,
+}
+
+/// What a health check does.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "UPPERCASE")]
+pub enum HealthCheckType {
+    /// Opens a TCP connection.
+    Tcp,
+    /// Sends a GET request.
+    Http,
+    /// Reads the greeting of a MySQL server, and may log in and send a query.
+    Mysql,
+    /// Checks nothing.
+    #[default]
+    None,
+}
+
+/// How persistent instances are checked. It is the `healthChecker` of Nacos, with Roster's timing.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct HealthCheckSettings {
+    /// What the check does. Members that belong to another type are refused.
+    #[serde(rename = "type")]
+    pub kind: HealthCheckType,
+    /// HTTP: the path of the request.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub path: Option<CompactString>,
+    /// HTTP: headers as `NAME:VALUE`, separated by `|`. Only admins see them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub headers: Option<CompactString>,
+    /// HTTP: the status of a healthy instance. Default: 200.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub expected_response_code: Option<u16>,
+    /// MySQL: the user for the login.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub user: Option<CompactString>,
+    /// MySQL: the password of the user. It is never shown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pwd: Option<CompactString>,
+    /// MySQL: the query to send after the login.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cmd: Option<CompactString>,
+    /// The time between two checks of an instance. Default: `5s`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub interval: Option<CompactString>,
+    /// A check that takes longer has failed. Default: `1s`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub timeout: Option<CompactString>,
+    /// An instance is unhealthy after this many failed checks in a row.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub failures: Option<u32>,
+    /// An instance is healthy again after this many successful checks in a row.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub recoveries: Option<u32>,
+}
+
+/// The health check of one cluster of a service.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ClusterHealthCheck {
+    /// The name of the cluster.
+    pub cluster: CompactString,
+    /// How its instances are checked.
+    pub checker: HealthCheckSettings,
+    /// The port that is checked. Null if it is the port of each instance.
+    pub port: Option<u16>,
+}
+
+/// Replaces the health check of one cluster of a service.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct HealthCheckRequest {
+    /// The service.
+    #[serde(flatten)]
+    pub service: ServiceReference,
+    /// The cluster. Default: `DEFAULT`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(example = &"DEFAULT")]
+    pub cluster: Option<CompactString>,
+    /// How to check. What is left out gets its default.
+    #[schemars(example = HealthCheckSettings::default())]
+    pub checker: HealthCheckSettings,
+    /// The port to check. Default: the port of each instance.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub port: Option<u16>,
+}
+
+/// The subscribers of a service on all nodes.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct SubscriberList {
+    /// The number of all subscribers.
+    pub count: u64,
+    /// The number of subscribers that lack the newest list.
+    pub late: u64,
+    /// The first subscribers, beginning with those that lack the newest list.
+    pub subscribers: Vec<ServiceSubscriber>,
+    /// The nodes that are not down but did not answer, so that their part is missing.
+    pub silent_nodes: Vec<CompactString>,
+}
+
+/// A client that subscribes to a service.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ServiceSubscriber {
+    /// The main address of the node that the client is connected to.
+    pub node: CompactString,
+    /// The id of the client.
+    pub client: String,
+    /// The name and the version of its SDK.
+    pub agent: String,
+    /// The name of its application.
+    pub app: String,
+    /// The clusters that it asked for. Empty for all.
+    pub clusters: String,
+    /// Whether it polls over HTTP. Nobody knows which list such a client has.
+    pub polls: bool,
+    /// For how many milliseconds it has lacked the newest list. Null if it has that list.
+    pub late: Option<Millis>,
+}
+
+/// A namespace in which the user may read something.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct NamespaceEntry {
+    /// The id that clients use.
+    pub id: CompactString,
+    /// The name for people.
+    pub name: CompactString,
+    /// What it is for.
+    pub description: Option<CompactString>,
+    /// Whether somebody created it. Clients may also use namespaces that nobody created.
+    pub created: bool,
+}
+
+/// Creates a namespace.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct CreateNamespaceRequest {
+    /// The id that clients use: letters, digits, `_` and `-`. Default: a random one.
+    #[serde(default)]
+    #[schemars(example = &"staging")]
+    pub id: CompactString,
+    /// The name for people.
+    #[schemars(example = &"Staging")]
+    pub name: CompactString,
+    /// What it is for.
+    #[serde(default)]
+    pub description: CompactString,
+}
