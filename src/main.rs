@@ -14,7 +14,6 @@ use not_built::{self as bench, IgnoredArgs as BenchArgs};
 use roster::server::command::{self as server, ServerArgs};
 #[cfg(feature = "load")]
 use roster_bench::{self as bench, BenchArgs};
-use roster_chaos::ChaosArgs;
 use roster_cli::OperatorCommand;
 
 /// Chosen by measurement (decision 51).
@@ -38,7 +37,8 @@ enum Subcommands {
     /// Load-test a Nacos-compatible server. Needs a build with `--features load`.
     Bench(Box<BenchArgs>),
     /// Run a cluster on this machine, inject faults while clients use it, and check that nothing is lost.
-    Chaos(ChaosArgs),
+    #[cfg(unix)]
+    Chaos(roster_chaos::ChaosArgs),
     /// Print a script that completes commands in a shell.
     Completions {
         /// The shell.
@@ -67,6 +67,7 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         Subcommands::Server(args) => runtime.block_on(server::run(*args)),
         Subcommands::Operator(command) => runtime.block_on(roster_cli::run(*command)),
         Subcommands::Bench(args) => runtime.block_on(bench::run(*args)),
+        #[cfg(unix)]
         Subcommands::Chaos(args) => runtime.block_on(roster_chaos::run(args)),
         Subcommands::Completions { shell } => manual::completions(shell),
         Subcommands::Manual { directory } => manual::pages(&directory),

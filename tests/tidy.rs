@@ -62,6 +62,17 @@ fn the_engine_uses_only_deterministic_parts_of_the_standard_library() {
 }
 
 #[test]
+fn only_the_platform_crate_and_the_tools_for_tests_call_unix() {
+    let may = ["src/platform", "src/chaos", "src/bench", "src/process"];
+    for (path, text) in
+        sources("src").iter().filter(|(path, _)| !may.iter().any(|dir| path.ancestors().any(|up| up.ends_with(dir))))
+    {
+        let calls = ["::unix", "unix::", "rustix", "os::fd"].map(|name| without_tests(path, text).contains(name));
+        assert_eq!(calls, [false; 4], "{} would not compile on Windows; use roster_platform", path.display());
+    }
+}
+
+#[test]
 fn files_say_what_they_are_for() {
     for (path, text) in ["src", "tests", "benches"].into_iter().flat_map(sources) {
         assert!(text.starts_with("//!") || text.starts_with("#!"), "{} does not say what it is for", path.display());

@@ -6,7 +6,6 @@
 use std::{
     fs,
     io::Write,
-    os::unix::fs::{MetadataExt, fchown},
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
@@ -29,11 +28,10 @@ const INTERVAL: Duration = Duration::from_secs(2);
 /// long.
 pub fn request_admin_reset(data: &Path, user: &str, password: &str) -> anyhow::Result<PathBuf> {
     let dir = data.join(FOLDER);
-    let owner = fs::metadata(&dir)?.uid();
     let request = serde_json::to_vec(&User::new(user, &hash_password(password)?))?;
     durable::replace(&dir, NAME, |file| {
         // The command may run as root, and the node must be able to read the file.
-        fchown(&*file, Some(owner), None)?;
+        roster_platform::files::copy_owner(&dir, file)?;
         file.write_all(&request)
     })?;
     Ok(dir.join(NAME))

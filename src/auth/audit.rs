@@ -7,9 +7,8 @@
 use std::{
     collections::{BTreeSet, HashMap},
     fs::{self, File},
-    io::{self, BufRead, BufReader, BufWriter, Write},
+    io::{self, BufRead, BufReader, BufWriter, Read, Write},
     net::IpAddr,
-    os::unix::fs::FileExt,
     path::{Path, PathBuf},
     sync::Arc,
 };
@@ -17,6 +16,7 @@ use std::{
 use compact_str::CompactString;
 use parking_lot::Mutex;
 use roster_model::{Language, Millis, phrase};
+use roster_platform::files::FileCursor;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -172,9 +172,9 @@ impl AuditTrail {
         let newer = self.dir.join(NEWER);
         let mut file = File::options().create(true).read(true).append(true).open(&newer)?;
         // A crash or a full disk may have cut the last line. It must not swallow the next entry.
-        let mut last_byte = *b"\n";
-        file.read_at(&mut last_byte, file.metadata()?.len().saturating_sub(1))?;
-        if last_byte != *b"\n" {
+        let mut last_byte = [0];
+        let read = FileCursor::new(&file, file.metadata()?.len().saturating_sub(1)).read(&mut last_byte)?;
+        if read > 0 && last_byte != *b"\n" {
             file.write_all(b"\n")?;
         }
         if file.metadata()?.len() >= self.file_bytes {

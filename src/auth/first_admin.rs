@@ -3,13 +3,13 @@
 use std::{
     fs, io,
     io::{IsTerminal, Write},
-    os::unix::fs::OpenOptionsExt,
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
 };
 
 use roster_model::{AccessOperation, FIRST_ADMIN, Proposal};
+use roster_platform::files::{PRIVATE, create_with_mode};
 
 use crate::{AuthMode, Authorizer};
 
@@ -83,7 +83,7 @@ impl FirstAdmin {
 
 /// Writes a password to a file that only this account can read, and syncs it.
 fn write_private(path: &Path, password: &str) -> io::Result<()> {
-    let mut file = fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(path)?;
+    let mut file = create_with_mode(PRIVATE).truncate(true).open(path)?;
     writeln!(file, "{password}")?;
     file.sync_all()
 }

@@ -2,8 +2,6 @@
 
 use std::{
     collections::BTreeSet,
-    fs::DirBuilder,
-    os::unix::fs::DirBuilderExt,
     path::{Path, PathBuf},
     process::ExitCode,
     str::FromStr,
@@ -107,7 +105,7 @@ pub(super) async fn run(args: CertArgs) -> anyhow::Result<ExitCode> {
             bail!("{} exists already; remove it, or choose another directory with --dir", path.display());
         }
     }
-    DirBuilder::new().recursive(true).mode(0o755).create(&args.dir)?;
+    roster_platform::files::create_directory(&args.dir, 0o755)?;
     for PlannedFile { path, content, readers } in &files {
         let mut file = NewFile::create(path, *readers)?;
         file.write(content.as_bytes()).await?;

@@ -8,11 +8,11 @@ use compact_str::ToCompactString;
 use reqwest::Method;
 use roster_cluster::raft;
 use roster_model::{HostPort, Millis};
+use roster_platform::process::StopSignals;
 use roster_process::terminal::print;
 use roster_schema::{
     ClusterStatus, MemberRequest, MemberResponse, RaftGroupStatus, RebalanceReport, SnapshotResponse, TransferRequest,
 };
-use tokio::signal::unix::{SignalKind, signal};
 
 use crate::{
     ApiArgs, backup,
@@ -162,13 +162,11 @@ pub(super) async fn run(command: ClusterCommand) -> anyhow::Result<ExitCode> {
             print(format_args!("the node writes a snapshot"))?;
         }
         ClusterCommand::Backup { file, target } => {
-            let mut interrupt = signal(SignalKind::interrupt())?;
-            let mut terminate = signal(SignalKind::terminate())?;
+            let mut signals = StopSignals::listen()?;
             let bytes = tokio::select! {
                 bytes = download(&target.server, "/roster/v1/cluster/backup", &[], &file) => bytes?,
                 // The unfinished file is removed.
-                _ = interrupt.recv() => bail!("interrupted; there is no backup"),
-                _ = terminate.recv() => bail!("interrupted; there is no backup"),
+                () = signals.received() => bail!("interrupted; there is no backup"),
             };
             print(format_args!("{bytes} bytes in {}", file.display()))?;
         }

@@ -1,13 +1,13 @@
 //! Writes a file under a temporary name, and gives it its final name only when it is complete and on disk.
 
 use std::{
-    fs::{self, File, TryLockError},
+    fs::{self, TryLockError},
     io::ErrorKind,
-    os::unix::fs::{OpenOptionsExt, PermissionsExt},
     path::{Path, PathBuf},
 };
 
 use anyhow::{Context, bail};
+use roster_platform::files::{PRIVATE, close_to_others, create_with_mode};
 use roster_runtime::durable;
 use tokio::io::AsyncWriteExt;
 
@@ -31,12 +31,11 @@ impl NewFile {
     /// Begins a file that `finish` will put at `path`. Creates a temporary file beside it, or overwrites one that a
     /// killed process left. Fails if `path` exists, or if another process is writing the temporary file.
     pub(super) fn create(path: &Path, readers: FileAccess) -> anyhow::Result<Self> {
-        let mode = if readers == FileAccess::Owner { 0o600 } else { 0o644 };
+        let mode = if readers == FileAccess::Owner { PRIVATE } else { 0o644 };
         refuse_existing(path)?;
         let beside = durable::beside(path);
         let failed = || format!("cannot write {}", beside.display());
-        let file =
-            File::options().write(true).create(true).truncate(false).mode(mode).open(&beside).with_context(failed)?;
+        let file = create_with_mode(mode).truncate(false).open(&beside).with_context(failed)?;
         match file.try_lock() {
             Err(TryLockError::WouldBlock) => bail!("another process is writing {}", beside.display()),
             // Some file systems do not support locks.
@@ -44,7 +43,7 @@ impl NewFile {
         }
         if readers == FileAccess::Owner {
             // A file that was left has its old mode.
-            file.set_permissions(fs::Permissions::from_mode(mode)).with_context(failed)?;
+            close_to_others(&beside).with_context(failed)?;
         }
         file.set_len(0).with_context(failed)?;
         Ok(Self { path: path.to_owned(), file: tokio::fs::File::from_std(file), beside })

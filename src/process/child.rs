@@ -1,15 +1,17 @@
 //! Child processes that do not outlive their owner.
 
-use std::{io, process::Child};
+use std::process::Child;
 
+#[cfg(unix)]
 use rustix::process::{Pid, Signal, kill_process};
 
 /// A child process that is killed when it is dropped.
 pub struct ChildProcess(pub Child);
 
+#[cfg(unix)]
 impl ChildProcess {
     /// Sends a signal to the process.
-    pub fn signal(&self, signal: Signal) -> io::Result<()> {
+    pub fn signal(&self, signal: Signal) -> std::io::Result<()> {
         Ok(kill_process(Pid::from_child(&self.0), signal)?)
     }
 }

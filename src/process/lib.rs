@@ -10,6 +10,7 @@
 //! - `terminal.rs` and `login.rs`: what a command prints, and the credentials in its environment.
 
 mod child;
+#[cfg(unix)]
 mod cpu_limit;
 mod launcher;
 mod login;
@@ -18,6 +19,7 @@ mod process_stats;
 pub mod terminal;
 
 pub use child::ChildProcess;
+#[cfg(unix)]
 pub use cpu_limit::CpuLimit;
 pub use launcher::{ClusterSize, NodeLauncher, this_program};
 pub use login::login_of_commands;

@@ -3,12 +3,11 @@
 use std::{
     fs::{self, File},
     io,
-    os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
 };
 
 use roster_model::NodeId;
-use rustix::{fs::Mode, process::umask};
+use roster_platform::files::{close_to_others, create_only_private_files};
 use thiserror::Error;
 
 use crate::{
@@ -17,10 +16,6 @@ use crate::{
     node_id::{self, NodeIdFileError},
 };
 
-/// The permissions of the group and of others.
-const GROUP_AND_OTHERS: u32 = 0o077;
-/// Marks a directory of all users, such as `/tmp`.
-const STICKY: u32 = 0o1000;
 /// What a node has in its directory, without extensions. Other files may belong to somebody else.
 const OWN_FILES: [&str; 8] = ["admin-password", "audit", "clock", "events", "lock", "node-id", "publications", "raft"];
 
@@ -58,7 +53,7 @@ impl DataDir {
     /// Also sets the umask of the whole process, because the database creates its files by itself.
     pub fn open(path: &Path) -> Result<Self, DataDirError> {
         let unwritable = |cause| DataDirError::Unwritable { path: path.to_owned(), cause };
-        umask(Mode::RWXG | Mode::RWXO);
+        create_only_private_files();
         fs::create_dir_all(path).map_err(unwritable)?;
         protect(path, &|entry| OWN_FILES.iter().any(|name| entry.file_prefix() == Some(name.as_ref())));
         let lock = File::create(path.join("lock")).map_err(unwritable)?;
@@ -98,12 +93,8 @@ impl DataDir {
 /// everything below those. Skips symbolic links, and leaves the mode of shared directories such as `/tmp` (sticky bit).
 /// Failures are only logged.
 fn protect(path: &Path, is_wanted: &dyn Fn(&Path) -> bool) {
-    let closed = fs::metadata(path).and_then(|metadata| match metadata.permissions().mode() {
-        mode if mode & GROUP_AND_OTHERS == 0 || mode & STICKY != 0 => Ok(()),
-        mode => fs::set_permissions(path, fs::Permissions::from_mode(mode & !GROUP_AND_OTHERS)),
-    });
     // No reason not to start: the root of a volume often belongs to another account.
-    if let Err(error) = closed {
+    if let Err(error) = close_to_others(path) {
         tracing::warn!(path = %path.display(), %error, "cannot close this to other accounts");
     }
     let entries = fs::read_dir(path).into_iter().flatten().flatten().map(|entry| entry.path());

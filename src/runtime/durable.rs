@@ -6,6 +6,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use roster_platform::files::sync;
+
 /// Suffix of files that are not complete yet.
 pub const UNFINISHED: &str = ".new";
 
@@ -27,7 +29,7 @@ pub fn move_to(from: &Path, to: &Path) -> io::Result<()> {
 /// Syncs the parent directory, so that the name of a new file or directory survives a power cut.
 pub fn sync_parent(path: &Path) -> io::Result<()> {
     let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
-    File::open(parent.unwrap_or(Path::new(".")))?.sync_all()
+    sync(parent.unwrap_or(Path::new(".")))
 }
 
 /// Creates or replaces the file `name` in `dir` with the content that `write` writes. A crash leaves either the old or
@@ -38,7 +40,7 @@ pub fn replace(dir: &Path, name: &str, write: impl FnOnce(&mut File) -> io::Resu
     write(&mut file)?;
     file.sync_all()?;
     fs::rename(&beside, dir.join(name))?;
-    File::open(dir)?.sync_all()
+    sync(dir)
 }
 
 /// Removes a file if it exists, and syncs its directory, so that the file does not come back after a power cut.

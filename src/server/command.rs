@@ -1,25 +1,15 @@
 //! The command `roster server`.
 
-use std::{
-    env, io,
-    net::SocketAddr,
-    os::{fd::AsFd, unix::process::CommandExt},
-    path::PathBuf,
-    pin::pin,
-    process::{Command, ExitCode},
-    sync::Arc,
-};
+use std::{io, net::SocketAddr, path::PathBuf, pin::pin, process::ExitCode, sync::Arc, thread};
 
 use anyhow::Context;
 use clap::{ArgAction, Args};
 use futures_util::{FutureExt, future::LocalBoxFuture};
 use roster_auth::AuthMode;
+use roster_platform::process::{StopSignals, restart};
 use roster_process::terminal::{print, say};
 use roster_runtime::Log;
-use tokio::{
-    net::unix::pipe,
-    signal::unix::{SignalKind, signal},
-};
+use tokio_util::sync::CancellationToken;
 
 use crate::server::{
     Server, StopCause,
@@ -66,15 +56,16 @@ async fn execute(args: ServerArgs) -> anyhow::Result<ExitCode> {
     let settings = args.settings.load(args.config.as_deref())?;
     let log = Arc::new(Log::install(&settings.log, settings.log_format == LogFormat::Json)?);
     // Install the signal handlers before the node opens its ports, so that no signal is missed.
-    let mut interrupt = signal(SignalKind::interrupt())?;
-    let mut terminate = signal(SignalKind::terminate())?;
-    let input = args.exit_with_parent.then(standard_input).transpose()?;
+    let mut signals = StopSignals::listen()?;
+    let parent_ended = CancellationToken::new();
+    if args.exit_with_parent {
+        cancel_at_end_of_input(parent_ended.clone())?;
+    }
     let mut server = Server::start_with_log(&settings, Some(log)).await?;
     let mut asked_to_stop = pin!(async {
         tokio::select! {
-            _ = interrupt.recv() => {}
-            _ = terminate.recv() => {}
-            () = end_of(input) => {}
+            () = signals.received() => {}
+            () = parent_ended.cancelled() => {}
         }
     });
     let ready = server.ready();
@@ -106,24 +97,13 @@ async fn execute(args: ServerArgs) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Replaces this process by a new run of the same command. The process keeps its id, so no supervisor is needed.
-/// Returns only if that fails, with the error.
-fn restart() -> io::Error {
-    env::current_exe().map_or_else(|error| error, |program| Command::new(program).args(env::args_os().skip(1)).exec())
-}
-
-/// Opens standard input for asynchronous reading, so that `--exit-with-parent` can notice when it is closed. Fails
-/// unless it is a pipe.
-fn standard_input() -> anyhow::Result<pipe::Receiver> {
-    let input = std::io::stdin().as_fd().try_clone_to_owned()?;
-    pipe::Receiver::from_owned_fd(input).context("--exit-with-parent needs a pipe as standard input")
-}
-
-/// Completes when the other end of the pipe is closed. Without a pipe it never completes.
-async fn end_of(input: Option<pipe::Receiver>) {
-    let Some(mut input) = input else { return std::future::pending().await };
-    // An error while reading counts as closed.
-    let _ = tokio::io::copy(&mut input, &mut tokio::io::sink()).await;
+/// Starts a thread that cancels `ended` when standard input is closed. An error while reading counts as closed.
+fn cancel_at_end_of_input(ended: CancellationToken) -> io::Result<()> {
+    let read = move || {
+        let _ = io::copy(&mut io::stdin(), &mut io::sink());
+        ended.cancel();
+    };
+    thread::Builder::new().name("stdin".into()).spawn(read).map(drop)
 }
 
 /// Prints that the node is ready and where it listens. Warns if other machines can use it without authentication.

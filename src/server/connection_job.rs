@@ -8,9 +8,10 @@ use std::{
 };
 
 use futures_util::FutureExt as _;
+use roster_platform::{process::thread_cpu_time, sockets::unread_bytes};
 use roster_runtime::{
     Clock, Party, Runtime,
-    admission::{Job, TrafficClass, TurnRequest, thread_cpu_time},
+    admission::{Job, TrafficClass, TurnRequest},
     connection::Connection,
 };
 use tokio::{io::Interest, net::TcpStream, task::coop::unconstrained};
@@ -47,7 +48,7 @@ impl<'a, F> ConnectionJob<'a, F> {
 
     /// How many received bytes wait in the kernel's buffer of the socket. 0 if the system does not tell.
     fn unread_bytes(&self) -> usize {
-        self.stream.inspect(|stream| rustix::io::ioctl_fionread(socket(stream))).map_or(0, |bytes| bytes as usize)
+        self.stream.inspect(|stream| unread_bytes(socket(stream)))
     }
 }
 

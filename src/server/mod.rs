@@ -52,6 +52,7 @@ use roster_engine::node::{Input, Membership};
 use roster_model::{BinaryTooOld, EventKind, GRPC_OFFSET, PEER_OFFSET};
 use roster_net::tls::TlsError;
 use roster_ops::{Ops, add_operator_service, recorder::FlightRecorder, trend::SAMPLE_INTERVAL};
+use roster_platform::process;
 use roster_runtime::{
     CeilingError, DataDir, DataDirError, Log, NodeIdFileError, Runtime, connection::Connections, metrics::Metrics,
 };
@@ -444,12 +445,10 @@ async fn redirect_clients(group: Arc<Group>, connections: Arc<Connections>) {
 /// Tells systemd regularly that the engine is live. Stays silent while the dispatcher hangs, so that the watchdog of
 /// systemd fires. Returns at once unless the unit has `WatchdogSec`.
 async fn notify_watchdog(runtime: Arc<Runtime>) {
-    let Some(timeout) = sd_notify::watchdog_enabled() else { return };
+    let Some(timeout) = process::watchdog_timeout() else { return };
     loop {
-        // The send blocks if systemd does not read.
         if runtime.is_live()
-            && let Ok(Err(error)) =
-                tokio::task::spawn_blocking(|| sd_notify::notify(&[sd_notify::NotifyState::Watchdog])).await
+            && let Ok(Err(error)) = tokio::task::spawn_blocking(process::notify_watchdog).await
         {
             tracing::warn!(%error, "cannot notify the watchdog of systemd");
         }

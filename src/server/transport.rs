@@ -38,7 +38,6 @@ use roster_runtime::{
     admission::Admission,
     connection::{Connection, Connections, Reservation},
 };
-use rustix::process::{Resource, getrlimit};
 use tower::{Layer, ServiceExt, service_fn as tower_fn};
 use tower_http::cors::CorsLayer;
 
@@ -117,7 +116,7 @@ impl App {
         let cors = http::cors(&settings.http.browsers.origins);
         let trusted_proxies = settings.trusted_proxies.clone();
         let timeouts = HttpTimeouts { request: settings.http.timeout, idle: settings.http_idle };
-        let files = getrlimit(Resource::Nofile).current.map_or(usize::MAX, |files| files as usize);
+        let files = roster_platform::process::open_file_limit().map_or(usize::MAX, |files| files as usize);
         // The store, other nodes and health checks need the rest.
         let sockets = Quota::new(files - (files / 8).max(OWN_FILES).min(files / 2));
         let mut builder = auto::Builder::new(EagerExecutor);

@@ -11,6 +11,7 @@ use std::{
 
 use fastrand::Rng;
 use quinn_udp::{RecvMeta, Transmit, UdpSocketState};
+use roster_platform::sockets::{CAN_SHARE_PORTS, grow_receive_buffer, share_port};
 use roster_runtime::random_bits;
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::{
@@ -47,7 +48,7 @@ pub(super) struct UdpSocket {
 
 /// Opens one socket for each CPU, up to [`SOCKETS`], on the same address. Logs a hint if their buffers are small.
 pub(super) fn open(address: SocketAddr) -> io::Result<Vec<UdpSocket>> {
-    let count = available_parallelism().map_or(1, usize::from).min(SOCKETS);
+    let count = if CAN_SHARE_PORTS { available_parallelism().map_or(1, usize::from).min(SOCKETS) } else { 1 };
     let sockets = (0..count).map(|_| open_one(address)).collect::<io::Result<Vec<_>>>()?;
     let given = sockets.first().map_or(Ok(0), |first| socket2::SockRef::from(&first.socket).recv_buffer_size())?;
     if given < ENOUGH_BYTES {
@@ -62,15 +63,8 @@ pub(super) fn open(address: SocketAddr) -> io::Result<Vec<UdpSocket>> {
 /// Binds one socket with a large receive buffer, and with `SO_REUSEPORT` so that the others can share its port.
 fn open_one(address: SocketAddr) -> io::Result<UdpSocket> {
     let socket = Socket::new(Domain::for_address(address), Type::DGRAM, Some(Protocol::UDP))?;
-    socket.set_reuse_port(true)?;
-    // Only an administrator may exceed the limit of the kernel.
-    #[cfg(target_os = "linux")]
-    if rustix::net::sockopt::set_socket_recv_buffer_size_force(&socket, RECEIVE_BYTES).is_err() {
-        socket.set_recv_buffer_size(RECEIVE_BYTES)?;
-    }
-    // Other kernels may refuse the size instead of reducing it. Then their default stays.
-    #[cfg(not(target_os = "linux"))]
-    let _ = socket.set_recv_buffer_size(RECEIVE_BYTES);
+    share_port(&socket)?;
+    grow_receive_buffer(&socket, RECEIVE_BYTES);
     socket.set_nonblocking(true)?;
     socket.bind(&address.into())?;
     let state = UdpSocketState::new((&socket).into())?;

@@ -17,11 +17,9 @@ use anyhow::{Context, bail};
 use clap::Args;
 use node::{DevNode, DevNodeState};
 use roster_model::{GRPC_OFFSET, PEER_OFFSET};
+use roster_platform::process::StopSignals;
 use roster_process::terminal::{print, say};
-use tokio::{
-    signal::unix::{SignalKind, signal},
-    task::JoinSet,
-};
+use tokio::task::JoinSet;
 
 use crate::table;
 
@@ -56,13 +54,11 @@ struct DevCluster {
 /// Runs `roster dev`: starts the nodes, and stops them on SIGINT or SIGTERM. Fails if all nodes exit before that.
 pub(super) async fn run(args: DevArgs) -> anyhow::Result<ExitCode> {
     let ports = ports(args.port, args.nodes)?;
-    let mut interrupt = signal(SignalKind::interrupt())?;
-    let mut terminate = signal(SignalKind::terminate())?;
+    let mut signals = StopSignals::listen()?;
     let mut cluster = DevCluster::start(&args, &ports)?;
     let was_signalled = tokio::select! {
         () = cluster.watch() => false,
-        _ = interrupt.recv() => true,
-        _ = terminate.recv() => true,
+        () = signals.received() => true,
     };
     if !was_signalled {
         bail!("no node is left");

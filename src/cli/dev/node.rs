@@ -8,6 +8,7 @@ use std::{
 };
 
 use anyhow::Context;
+use roster_platform::process::use_own_process_group;
 use roster_process::{NodeLauncher, terminal::say, this_program};
 use tokio::{
     io::{AsyncBufReadExt, AsyncRead, BufReader},
@@ -72,8 +73,9 @@ impl DevNode {
         if let Some(port) = dns_port(number) {
             command.args(["--dns", &port.to_string()]);
         }
-        // An own process group, so that Ctrl-C reaches only this process. It then stops all nodes.
-        command.stdout(Stdio::piped()).stderr(Stdio::piped()).process_group(0).kill_on_drop(true);
+        // Ctrl-C must reach only this process. It then stops all nodes.
+        use_own_process_group(command.as_std_mut());
+        command.stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
         let mut child = command.spawn().with_context(|| format!("node {number} cannot be started"))?;
         let input = child.stdin.take();
         let pid = child.id();

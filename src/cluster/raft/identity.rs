@@ -184,8 +184,7 @@ impl IdentityFile {
     /// Records that the group removed this node, by renaming the identity file. So the node never acts as that member
     /// again, not even after a restart. Durable when this returns.
     pub(super) fn retire(&self) -> Result<(), MemberIdentityError> {
-        let retired =
-            fs::rename(self.path(), self.dir.join(RETIRED)).and_then(|()| fs::File::open(&self.dir)?.sync_all());
+        let retired = durable::move_to(&self.path(), &self.dir.join(RETIRED));
         retired.map_err(|cause| self.failed(cause))
     }
 

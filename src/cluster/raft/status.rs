@@ -115,8 +115,8 @@ impl Group {
             // The last check of the other nodes is outdated.
             problems.retain(|problem| !matches!(problem, GroupProblem::NoQuorum(_) | GroupProblem::LostDisks(_)));
         }
-        if let Ok(disk) = rustix::fs::statvfs(&self.bootstrap.dir)
-            && let Some(problem) = nearly_full(disk.f_bavail * disk.f_frsize, disk.f_blocks * disk.f_frsize)
+        if let Some(disk) = roster_platform::files::disk_space(&self.bootstrap.dir)
+            && let Some(problem) = nearly_full(disk.free, disk.total)
         {
             problems.push(problem);
         }

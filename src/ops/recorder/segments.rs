@@ -7,12 +7,12 @@
 use std::{
     collections::VecDeque,
     fs::{self, File},
-    io,
-    os::unix::fs::FileExt,
+    io::{self, Read, Write},
     path::{Path, PathBuf},
 };
 
 use roster_model::Millis;
+use roster_platform::files::FileCursor;
 
 use crate::recorder::{
     EventFilter, FoundEvents, RecorderSettings,
@@ -83,7 +83,7 @@ impl Segments {
         };
         let last = self.all.back_mut().expect("the open file is the newest");
         // The next block overwrites what a failed write left.
-        let written = self.open.insert(file).write_all_at(&bytes, last.bytes);
+        let written = FileCursor::new(self.open.insert(file), last.bytes).write_all(&bytes);
         if written.is_ok() {
             last.bytes += bytes.len() as u64;
         }
@@ -177,7 +177,7 @@ impl SegmentSnapshot {
             let length = file.metadata()?.len();
             for (start, end) in [(tail, length), (0, tail)] {
                 let mut bytes = vec![0; end.saturating_sub(start) as usize];
-                file.read_exact_at(&mut bytes, start)?;
+                FileCursor::new(&file, start).read_exact(&mut bytes)?;
                 if !blocks(&bytes).all(|block| read(&block)) {
                     return Ok(());
                 }
@@ -283,7 +283,7 @@ mod tests {
             segments.append(2, &block).expect_err("the disk is full");
         }
         let end = bytes(dir.path());
-        real.as_mut().expect("open").write_all_at(&[7; 100], end).expect("a part of a block");
+        FileCursor::new(real.as_mut().expect("open"), end).write_all(&[7; 100]).expect("a part of a block");
         segments.open = real;
         write(&mut segments, 3);
         assert_eq!((times(&segments, 3, 10).0, segments.all.len()), (vec![1, 3], 1));

@@ -24,7 +24,7 @@ use std::{
 use futures_util::FutureExt as _;
 use parking_lot::Mutex;
 use roster_engine::node::Input;
-use rustix::time::{ClockId, clock_gettime};
+use roster_platform::process::thread_cpu_time;
 pub use scheduler::OverloadReport;
 use scheduler::Scheduler;
 use tokio::{
@@ -264,12 +264,6 @@ impl Admission {
         }
         is_waiting
     }
-}
-
-/// The CPU time that this thread has used. Unlike elapsed time, it does not advance while the system throttles the
-/// process.
-pub fn thread_cpu_time() -> Duration {
-    clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
 }
 
 impl Runtime {

@@ -78,15 +78,13 @@ pub(super) async fn first(addresses: &[SocketAddr], bare: bool) -> Result<TcpStr
 
 /// Opens a TCP connection that is closed with a reset. With `bare`, Linux hides the connection from the instance's
 /// application.
-#[cfg_attr(not(target_os = "linux"), expect(unused_variables, reason = "only Linux can hide a connection"))]
 async fn open(address: SocketAddr, bare: bool) -> io::Result<TcpStream> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
     socket.set_zero_linger()?;
-    #[cfg(target_os = "linux")]
     if bare {
         // The last packet of the handshake waits, and the reset replaces it. So the program of the instance never sees
         // the connection, and neither logs it nor counts it as a failed one.
-        rustix::net::sockopt::set_tcp_quickack(&socket, false)?;
+        roster_platform::sockets::delay_handshake_ack(&socket)?;
     }
     socket.connect(address).await
 }

@@ -1,9 +1,8 @@
 //! Why a probe did not pass, and whose fault that is.
 
-use std::io;
+use std::io::{self, ErrorKind};
 
 use compact_str::{CompactString, ToCompactString, format_compact};
-use rustix::io::Errno;
 use thiserror::Error;
 
 /// The longest reason that is kept, in bytes. Servers may send long texts.
@@ -39,18 +38,17 @@ impl ProbeError {
     /// Classifies an I/O error as the fault of the instance or of this node. `what` names the failed step, such as
     /// `connect`.
     pub(super) fn of(what: &str, error: &io::Error) -> Self {
-        match Errno::from_io_error(error) {
-            Some(Errno::CONNREFUSED) => Self::certain(format_compact!("{what}: refused")),
-            Some(Errno::CONNRESET | Errno::PIPE) => Self::soft(format_compact!("{what}: connection closed")),
-            Some(Errno::HOSTUNREACH) => Self::soft(format_compact!("{what}: host unreachable")),
-            Some(Errno::TIMEDOUT) => Self::soft(format_compact!("{what}: timeout")),
-            // No free file descriptor, port or memory; no route to the network; forbidden by a firewall of this
-            // machine.
-            Some(_) => Self::Node(format!("{what}: {error}")),
-            None if error.kind() == io::ErrorKind::UnexpectedEof => {
+        match error.kind() {
+            ErrorKind::ConnectionRefused => Self::certain(format_compact!("{what}: refused")),
+            ErrorKind::ConnectionReset | ErrorKind::BrokenPipe | ErrorKind::UnexpectedEof => {
                 Self::soft(format_compact!("{what}: connection closed"))
             }
-            None => Self::soft(format_compact!("{what}: {error}")),
+            ErrorKind::HostUnreachable => Self::soft(format_compact!("{what}: host unreachable")),
+            ErrorKind::TimedOut => Self::soft(format_compact!("{what}: timeout")),
+            // No free file descriptor, port or memory; no route to the network; forbidden by a firewall of this
+            // machine.
+            _ if error.raw_os_error().is_some() => Self::Node(format!("{what}: {error}")),
+            _ => Self::soft(format_compact!("{what}: {error}")),
         }
     }
 }

@@ -9,8 +9,7 @@
 //! been used.
 
 use std::{
-    fs::{self, File},
-    io,
+    fs, io,
     ops::ControlFlow,
     panic::{AssertUnwindSafe, catch_unwind},
     path::{Path, PathBuf},
@@ -94,7 +93,8 @@ impl Database {
     fn with_flusher(dir: &Path, path: &Path, database: sled::Db, trees: [sled::Tree; 3]) -> Result<Self, StoreError> {
         let broken = FirstError::default();
         let file_path = path.join("db");
-        let file = File::open(&file_path).map_err(|cause| StoreError::io(&file_path, cause))?;
+        let file =
+            roster_platform::files::open_to_sync(&file_path).map_err(|cause| StoreError::io(&file_path, cause))?;
         let dir_path = dir.to_owned();
         let barrier = move || {
             database.flush().map_err(|error| failed(&dir_path, error))?;

@@ -19,7 +19,7 @@ pub(super) fn replace(
 
 /// Syncs a file or a directory.
 pub(super) fn sync(path: &Path) -> Result<(), StoreError> {
-    File::open(path).and_then(|file| file.sync_all()).map_err(|cause| StoreError::io(path, cause))
+    roster_platform::files::sync(path).map_err(|cause| StoreError::io(path, cause))
 }
 
 /// The content of a file. None if it does not exist.

@@ -1,12 +1,11 @@
 //! Opens the store each time raft starts.
 
 use std::{
-    fs,
-    fs::File,
-    io,
+    fs, io,
     path::{Path, PathBuf},
 };
 
+use roster_platform::files::{disk_space, sync};
 use roster_runtime::durable;
 
 use crate::raft::store::{
@@ -41,8 +40,7 @@ impl Medium for OnDisk {
         }
         let opened = Store::open(&self.0);
         // There may be no copy.
-        let _ =
-            if opened.is_ok() { fs::remove_file(&copy) } else { File::open(&copy).and_then(|file| file.sync_all()) };
+        let _ = if opened.is_ok() { fs::remove_file(&copy) } else { sync(&copy) };
         opened
     }
 
@@ -54,8 +52,8 @@ impl Medium for OnDisk {
 /// Copies a file through a temporary name. Fails unless the disk has room for twice its size, so that the copy cannot
 /// fill the disk.
 fn copy_if_room(from: &Path, to: &Path) -> io::Result<()> {
-    let disk = rustix::fs::statvfs(from)?;
-    if disk.f_bavail * disk.f_frsize < 2 * from.metadata()?.len() {
+    let bytes = from.metadata()?.len();
+    if disk_space(from).is_some_and(|disk| disk.free < 2 * bytes) {
         return Err(io::ErrorKind::StorageFull.into());
     }
     fs::copy(from, durable::beside(to))?;

@@ -7,13 +7,13 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs::{self, File},
-    io,
+    io::{self, Read},
     ops::Range,
-    os::unix::fs::FileExt,
     path::Path,
 };
 
 use prost::{Message, decode_length_delimiter};
+use roster_platform::files::FileCursor;
 use roster_wire::proto::raft as proto;
 
 use crate::raft::{
@@ -103,7 +103,7 @@ fn append_readable(path: &Path, bytes: &mut Vec<u8>) -> io::Result<()> {
     let start = bytes.len();
     bytes.resize(start + file.metadata()?.len() as usize, 0);
     for (number, sector) in bytes[start..].chunks_mut(SECTOR).enumerate() {
-        if file.read_exact_at(sector, (number * SECTOR) as u64).is_err() {
+        if FileCursor::new(&file, (number * SECTOR) as u64).read_exact(sector).is_err() {
             sector.fill(0);
         }
     }

@@ -7,8 +7,7 @@
 
 use std::{
     fs::{self, File},
-    io::{self, Write},
-    os::unix::fs::FileExt,
+    io::{self, Read, Write},
     path::{Path, PathBuf},
     sync::{
         Arc,
@@ -19,6 +18,7 @@ use std::{
 use bytes::Bytes;
 use parking_lot::Mutex;
 use roster_engine::state_machine::State;
+use roster_platform::files::FileCursor;
 use roster_runtime::durable;
 
 use crate::raft::{
@@ -57,33 +57,19 @@ impl SnapshotData {
     pub(crate) fn read_at(&self, offset: u64, max_bytes: usize) -> io::Result<Bytes> {
         let left = usize::try_from(self.size.saturating_sub(offset)).unwrap_or(usize::MAX);
         let mut bytes = vec![0; left.min(max_bytes)];
-        self.file.read_exact_at(&mut bytes, offset)?;
+        FileCursor::new(&self.file, offset).read_exact(&mut bytes)?;
         Ok(bytes.into())
     }
 
     /// Whether its checksum is right. May block on the disk.
     pub(crate) fn is_intact(&self) -> bool {
-        snapshot_file::is_intact(SnapshotReader { data: self, offset: 0 }, self.size).unwrap_or(false)
+        snapshot_file::is_intact(FileCursor::new(&self.file, 0), self.size).unwrap_or(false)
     }
 
     /// Decodes and verifies the whole snapshot, which blocks on the disk. Fails if it is damaged, or this release
     /// cannot read it. `name` is its name in error messages.
     pub(crate) fn load(&self, name: &str) -> Result<(State, SnapshotMeta), StoreError> {
-        snapshot_file::read(name, SnapshotReader { data: self, offset: 0 }, self.size)
-    }
-}
-
-/// Reads a snapshot from its beginning, independent of other readers.
-struct SnapshotReader<'a> {
-    data: &'a SnapshotData,
-    offset: u64,
-}
-
-impl io::Read for SnapshotReader<'_> {
-    fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
-        let read = self.data.file.read_at(bytes, self.offset)?;
-        self.offset += read as u64;
-        Ok(read)
+        snapshot_file::read(name, FileCursor::new(&self.file, 0), self.size)
     }
 }
 
