@@ -32,6 +32,8 @@ const QUERY_TARGET: f64 = 1.5;
 const HTTP_TARGET: f64 = 2.0;
 const IDLE_TARGET: f64 = 1.25;
 const LOGIN_TARGET: f64 = 1.1;
+/// The same for a persistent write with encryption, against one without.
+const ENCRYPTION_TARGET: f64 = 1.1;
 
 #[derive(Parser)]
 struct Options {
@@ -67,6 +69,7 @@ struct Options {
 const PUSH: &str = "push to 100";
 const IDLE: &str = "idle connection";
 const LOGIN: &str = "register with permissions";
+const ENCRYPTION: &str = "encrypted persistent write";
 
 /// The operations whose CPU time is measured: name, workload, and target for the ratio of both servers.
 const CPU_ROWS: [(&str, &[&str], f64); 7] = [
@@ -160,6 +163,10 @@ fn main() -> Result<()> {
     }
     if options.measures(LOGIN) {
         rows.push(permissions(&options)?);
+    }
+    if options.measures(ENCRYPTION) {
+        let row = Row::new(ENCRYPTION, "CPU µs of all nodes, left: no key", Some(ENCRYPTION_TARGET));
+        rows.push(Row { pairs: cluster::encrypted_writes(&options)?, ..row });
     }
     if options.measures(PUSH) {
         rows.extend(pushes(&options)?);

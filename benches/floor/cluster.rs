@@ -5,6 +5,7 @@ use std::{path::Path, thread, time::Duration};
 use anyhow::{Context, Result, ensure};
 use roster_bench::TemporaryCluster;
 use roster_chaos::file_bytes;
+use roster_cluster::encryption::KeyRing;
 use roster_net::http::plaintext_client_builder;
 use roster_process::{ClusterSize, ProcessStats};
 
@@ -23,13 +24,23 @@ pub const MEASUREMENTS: [(Measurement, &[Figure]); 3] = [
     (restart, &[("restart: 96,000 persistent", "MiB of memory"), ("restart: their data", "MB of disk")]),
 ];
 
+const WRITES: &str = "--writers 64 --count 30000";
 const NODES: usize = 3;
 const SETTLE: Duration = Duration::from_secs(10);
 
-fn start(program: &Path) -> Result<TemporaryCluster> {
-    let cluster = TemporaryCluster::start(program, ClusterSize::voters(NODES), &std::env::temp_dir(), &[])?;
+fn start(program: &Path, settings: &[String]) -> Result<TemporaryCluster> {
+    let cluster = TemporaryCluster::start(program, ClusterSize::voters(NODES), &std::env::temp_dir(), settings)?;
     thread::sleep(SETTLE);
     Ok(cluster)
+}
+
+/// The probes of many persistent instances would use all cores of a small machine.
+fn switch_off_probes(cluster: &TemporaryCluster) -> Result<()> {
+    let url = format!("http://{}/nacos/v1/ns/operator/switches?entry=check&value=false", cluster.addresses()[0]);
+    let switch_off = async { plaintext_client_builder().build()?.put(url).send().await?.text().await };
+    let response = tokio::runtime::Runtime::new()?.block_on(switch_off)?;
+    ensure!(response.ends_with("ok"), "health checks are not switched off: {response}");
+    Ok(())
 }
 
 /// The mean of the two nodes that get no clients in [`replicas`].
@@ -44,11 +55,25 @@ fn persist(cluster: &TemporaryCluster, options: &Options, load: &str) -> Result<
 }
 
 fn writes(program: &Path, options: &Options) -> Result<Vec<f64>> {
-    Ok(vec![persist(&start(program)?, options, "--writers 64 --count 30000")?])
+    Ok(vec![persist(&start(program, &[])?, options, WRITES)?])
+}
+
+/// The CPU time of a persistent write without and with encryption, for each round. The two clusters take turns.
+pub fn encrypted_writes(options: &Options) -> Result<Vec<[f64; 2]>> {
+    let dir = tempfile::tempdir()?;
+    let keys = dir.path().join("keys");
+    KeyRing::add_key(&keys)?;
+    let plain = start(&options.roster, &[])?;
+    let encrypted = start(&options.roster, &[format!("--encryption-key-file={}", keys.display())])?;
+    switch_off_probes(&plain)?;
+    switch_off_probes(&encrypted)?;
+    (0..options.rounds)
+        .map(|_| Ok([persist(&plain, options, WRITES)?, persist(&encrypted, options, WRITES)?]))
+        .collect()
 }
 
 fn replicas(program: &Path, options: &Options) -> Result<Vec<f64>> {
-    let cluster = start(program)?;
+    let cluster = start(program, &[])?;
     let hold = "hold --connections 200 --instances-per-connection 1000 --services 20000 --settle 20s --duration 2s";
     let (idle, hold) = (resident_bytes(&cluster)?, format!("{hold} --server {}", cluster.addresses()[0]));
     let full = thread::scope(|scope| {
@@ -66,12 +91,8 @@ fn replicas(program: &Path, options: &Options) -> Result<Vec<f64>> {
 }
 
 fn restart(program: &Path, options: &Options) -> Result<Vec<f64>> {
-    let mut cluster = start(program)?;
-    // The probes of so many instances would use all cores of a small machine.
-    let url = format!("http://{}/nacos/v1/ns/operator/switches?entry=check&value=false", cluster.addresses()[0]);
-    let switch_off = async { plaintext_client_builder().build()?.put(url).send().await?.text().await };
-    let response = tokio::runtime::Runtime::new()?.block_on(switch_off)?;
-    ensure!(response.ends_with("ok"), "health checks are not switched off: {response}");
+    let mut cluster = start(program, &[])?;
+    switch_off_probes(&cluster)?;
     persist(&cluster, options, "--writers 256 --instances 96000 --count 96000")?;
     cluster.restart()?;
     thread::sleep(2 * SETTLE);

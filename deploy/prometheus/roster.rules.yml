@@ -88,6 +88,13 @@ groups:
     annotations:
       summary: "{{ $labels.instance }} is not a member of the Raft group ({{ $labels.part }})"
       description: roster cluster status says what it waits for. A new cluster needs all nodes in --peers.
+  - alert: RosterBackupOld
+    # The metric appears with the first scheduled backup. A node that lags may not know of the newest one.
+    expr: min by (job) (roster_backup_age_seconds) > 26 * 3600
+    labels: {severity: warning}
+    annotations:
+      summary: "the last good backup is {{ $value | humanizeDuration }} old"
+      description: Read the log of roster-backup.service, or of the CronJob.
   - alert: RosterWritesFail
     expr: sum by (job, instance, result) (rate(roster_proposals_total{result=~"unavailable|unknown|busy"}[5m])) > 0
     for: 2m

@@ -13,12 +13,11 @@ use std::{
 
 use roster_engine::acl::{AccessTarget, OperationId};
 use roster_model::{ADMIN_ROLE, AccessOperation, Proposal, RoleMember, User};
-use roster_runtime::durable;
+use roster_runtime::{DataDir, durable};
 
 use crate::{Authorizer, audit::AuditEntry, password::hash_password};
 
 /// The file is in the directory of Raft, which only the node's account can write, even if the data directory is shared.
-const FOLDER: &str = "raft";
 const NAME: &str = "admin-reset";
 /// How often the node checks whether the file exists.
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -27,7 +26,7 @@ const INTERVAL: Duration = Duration::from_secs(2);
 /// which exists until the change is committed. Fails if the directory is not that of a node, or the password is too
 /// long.
 pub fn request_admin_reset(data: &Path, user: &str, password: &str) -> anyhow::Result<PathBuf> {
-    let dir = data.join(FOLDER);
+    let dir = DataDir::raft_in(data);
     let request = serde_json::to_vec(&User::new(user, &hash_password(password)?))?;
     durable::replace(&dir, NAME, |file| {
         // The command may run as root, and the node must be able to read the file.
@@ -41,7 +40,7 @@ impl Authorizer {
     /// Polls the data directory every 2 s for the file that `request_admin_reset` leaves there, and resets that admin's
     /// password through Raft. A failure is logged and retried. Never returns.
     pub async fn apply_admin_resets(self: Arc<Self>, data: PathBuf) {
-        let file = data.join(FOLDER).join(NAME);
+        let file = DataDir::raft_in(&data).join(NAME);
         loop {
             self.group.recovered().await;
             if file.exists()

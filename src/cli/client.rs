@@ -111,14 +111,14 @@ fn tls_error<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a rustls::Error> 
     error.downcast_ref().or_else(|| tls_error(error.downcast_ref::<io::Error>()?.get_ref()?))
 }
 
-/// Downloads `path` of the node at `server` to a new file and returns its length in bytes. If the download fails, no
-/// file is left. Only the owner may read the file. Prints the node's warning if a backup may be outdated.
+/// Downloads `path` of the node at `server` to a new file and returns its length in bytes, and whether it is
+/// current. If not, prints the node's warning. If the download fails, no file is left. Only the owner may read the file.
 pub(super) async fn download(
     server: &NodeAddress,
     path: &str,
     query: &[(&str, &str)],
     file: &Path,
-) -> anyhow::Result<u64> {
+) -> anyhow::Result<(u64, bool)> {
     let mut out = NewFile::create(file, FileAccess::Owner)?;
     let response = tokio::time::timeout(OPERATION, server.request(Method::GET, path)?.query(query).send()).await;
     let response = response.with_context(|| format!("the node at {server} did not answer within {OPERATION:?}"))?;
@@ -127,6 +127,7 @@ pub(super) async fn download(
     if !status.is_success() {
         return Err(refused(status, &response.bytes().await?));
     }
+    let is_current = !response.headers().contains_key(Backup::WARNING_HEADER);
     if let Some(why) = response.headers().get(Backup::WARNING_HEADER) {
         say(format_args!(
             "warning: the backup may lack acknowledged changes: {}",
@@ -141,7 +142,7 @@ pub(super) async fn download(
         out.write(&bytes).await?;
     }
     out.finish().await?;
-    Ok(length)
+    Ok((length, is_current))
 }
 
 /// Calls the health probe `liveness` or `readiness` of a node, and returns whether it passes. An unreachable node and a

@@ -2,23 +2,18 @@
 
 use std::{path::PathBuf, process::ExitCode, time::Duration};
 
-use anyhow::{bail, ensure};
+use anyhow::ensure;
 use clap::{Args, Subcommand};
 use compact_str::ToCompactString;
 use reqwest::Method;
 use roster_cluster::raft;
 use roster_model::{HostPort, Millis};
-use roster_platform::process::StopSignals;
 use roster_process::terminal::print;
 use roster_schema::{
     ClusterStatus, MemberRequest, MemberResponse, RaftGroupStatus, RebalanceReport, SnapshotResponse, TransferRequest,
 };
 
-use crate::{
-    ApiArgs, backup,
-    client::{OPERATION, download},
-    name_of, row, table,
-};
+use crate::{ApiArgs, backup, client::OPERATION, encryption::KeyFileArgs, name_of, row, table};
 
 #[derive(Subcommand)]
 pub(super) enum ClusterCommand {
@@ -78,16 +73,13 @@ pub(super) enum ClusterCommand {
         target: ApiArgs,
     },
     /// Save all persistent data of the running cluster to a file.
-    Backup {
-        /// File to create.
-        file: PathBuf,
-        #[command(flatten)]
-        target: ApiArgs,
-    },
+    Backup(backup::BackupArgs),
     /// Check that a backup file is intact, and show what it contains.
     CheckBackup {
         /// File written by `roster cluster backup`.
         file: PathBuf,
+        #[command(flatten)]
+        keys: KeyFileArgs,
     },
     /// Restore one namespace of a backup into the running cluster. Shows a preview, unless --apply is given.
     RestoreNamespace(backup::RestoreNamespaceArgs),
@@ -118,6 +110,8 @@ pub(super) struct StoppedNodeArgs {
     /// Main address of the node, as other nodes reach it.
     #[arg(long)]
     advertise: HostPort,
+    #[command(flatten)]
+    keys: KeyFileArgs,
 }
 
 /// Runs a subcommand of `roster cluster`. `check-backup`, `restore` and `recover` work on local files, and the others
@@ -161,26 +155,21 @@ pub(super) async fn run(command: ClusterCommand) -> anyhow::Result<ExitCode> {
                 target.call(OPERATION, Method::POST, "/cluster/snapshot", &[], Vec::new()).await?;
             print(format_args!("the node writes a snapshot"))?;
         }
-        ClusterCommand::Backup { file, target } => {
-            let mut signals = StopSignals::listen()?;
-            let bytes = tokio::select! {
-                bytes = download(&target.server, "/roster/v1/cluster/backup", &[], &file) => bytes?,
-                // The unfinished file is removed.
-                () = signals.received() => bail!("interrupted; there is no backup"),
-            };
-            print(format_args!("{bytes} bytes in {}", file.display()))?;
-        }
-        ClusterCommand::CheckBackup { file } => backup::check(&file)?,
+        ClusterCommand::Backup(args) => backup::save(args).await?,
+        ClusterCommand::CheckBackup { file, keys } => backup::check(&file, &keys.load()?)?,
         ClusterCommand::RestoreNamespace(args) => return backup::restore_namespace(args).await,
         ClusterCommand::Restore { file, place } => {
-            let restored = raft::restore(&file, &place.data, &place.advertise.to_compact_string()).await?;
+            let keys = place.keys.load()?;
+            let restored = raft::restore(&file, &place.data, &place.advertise.to_compact_string(), &keys).await?;
+            backup::warn_if_unencrypted(&file, &keys)?;
             print(format_args!(
                 "{restored} entries restored to {}; now start a node with this data directory, and let the other nodes join it with empty ones",
                 place.data.display()
             ))?;
         }
         ClusterCommand::Recover { place, dry_run } => {
-            let done = raft::recover(&place.data, &place.advertise.to_compact_string(), dry_run).await?;
+            let done =
+                raft::recover(&place.data, &place.advertise.to_compact_string(), &place.keys.load()?, dry_run).await?;
             print(format_args!("{done}"))?;
         }
     }

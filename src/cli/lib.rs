@@ -23,6 +23,7 @@ mod config;
 mod dev;
 mod doctor;
 mod drain;
+mod encryption;
 mod explain;
 mod health;
 mod insight;
@@ -94,6 +95,9 @@ pub enum OperatorCommand {
     Role(users::RoleCommand),
     Audit(audit::AuditArgs),
     Cert(cert::CertArgs),
+    /// Create and rotate the keys that encrypt stored data and backups.
+    #[command(subcommand)]
+    Encryption(encryption::EncryptionCommand),
 }
 
 /// The node that a command talks to, and the format of its output.
@@ -165,6 +169,7 @@ async fn execute(command: OperatorCommand) -> anyhow::Result<ExitCode> {
         OperatorCommand::Role(command) => users::run_role(command).await,
         OperatorCommand::Audit(args) => audit::run(args).await,
         OperatorCommand::Cert(args) => cert::run(args).await,
+        OperatorCommand::Encryption(command) => encryption::run(command).await,
     }
 }
 

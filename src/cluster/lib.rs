@@ -14,6 +14,7 @@
 //!   `raft/state_machine.rs` applies committed entries with `engine/state_machine/`, and `raft/bootstrap.rs` forms the
 //!   group.
 
+pub mod encryption;
 pub mod peer;
 pub mod raft;
 

@@ -14,10 +14,12 @@ impl ClusterVersion {
     pub const FIRST: Self = Self(1);
     /// Adds origins, and their instances in messages between nodes.
     pub(crate) const ORIGINS: Self = Self(2);
-    /// That of Roster 0.2.0. It adds non-voters, and deduplicates the proposals of more nodes.
+    /// Adds non-voters, and deduplicates the proposals of more nodes.
     pub const NON_VOTERS: Self = Self(3);
+    /// That of Roster 0.2.0. It adds encryption at rest, single sign-on, and the time of the last backup.
+    pub const ENCRYPTION: Self = Self(4);
     /// The newest that this binary understands. `docs/reference/compatibility.md` lists them all.
-    pub const NEWEST: Self = Self::NON_VOTERS;
+    pub const NEWEST: Self = Self::ENCRYPTION;
 }
 
 impl Default for ClusterVersion {

@@ -9,8 +9,8 @@ use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Address, ClusterMetadata, ClusterVersion, Config, ConfigKey, FormerConfig, HybridTime, Instance, Namespace, Origin,
-    Override, Permission, Requester, RoleMember, ServiceKey, ServiceMetadata, Switch, TokenKeys, User,
+    Address, ClusterMetadata, ClusterVersion, Config, ConfigKey, FormerConfig, HybridTime, Instance, Millis, Namespace,
+    Origin, Override, Permission, Requester, RoleMember, ServiceKey, ServiceMetadata, Switch, TokenKeys, User,
 };
 
 /// A value in the Raft state machine.
@@ -49,6 +49,8 @@ pub enum CommittedValue {
     Origin(Box<Origin>),
     /// The digest that a value had when it was last equal in Roster and in the source of a migration.
     Copied(Box<CommittedKey>, u64),
+    /// When the last scheduled backup was complete, in milliseconds since 1970.
+    LastBackup(Millis),
 }
 
 /// The key of a [`CommittedValue`]. Keys of one kind and service sort next to each other.
@@ -86,6 +88,8 @@ pub enum CommittedKey {
     Origin(CompactString),
     /// The digest of the copied value with this key.
     Copied(Box<CommittedKey>),
+    /// The time of the last scheduled backup.
+    LastBackup,
 }
 
 /// A change of the state machine.
@@ -151,6 +155,7 @@ impl CommittedValue {
             CommittedValue::Permission(permission) => CommittedKey::Permission(permission.clone()),
             CommittedValue::TokenKeys(_) => CommittedKey::TokenKeys,
             CommittedValue::ClusterVersion(_) => CommittedKey::ClusterVersion,
+            CommittedValue::LastBackup(_) => CommittedKey::LastBackup,
             CommittedValue::Origin(origin) => CommittedKey::Origin(origin.name.clone()),
             CommittedValue::Copied(key, _) => CommittedKey::Copied(key.clone()),
             CommittedValue::Config(config) => CommittedKey::Config(config.key.clone(), config.audience.gray_name()),

@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     AccessOperation, Address, Amendment, ClusterMetadata, ClusterVersion, CommittedKey, ConfigOperation, HybridTime,
-    Instance, NamespaceOperation, OriginOperation, RegistryError, Requester, ServiceKey, ServiceMetadata, Switch,
+    Instance, Millis, NamespaceOperation, OriginOperation, RegistryError, Requester, ServiceKey, ServiceMetadata,
+    Switch,
 };
 
 /// A change that is proposed to the Raft log.
@@ -34,6 +35,8 @@ pub enum Proposal {
     RaiseVersion(ClusterVersion),
     /// Changes the origins, or copies from one.
     Origin(OriginOperation),
+    /// Records that a scheduled backup was complete at this time, in milliseconds since 1970.
+    ConfirmBackup(Millis),
 }
 
 impl Proposal {
@@ -48,6 +51,7 @@ impl Proposal {
         match self {
             Self::Requested(_, change) => change.since(),
             Self::Origin(_) => ClusterVersion::ORIGINS,
+            Self::ConfirmBackup(_) => ClusterVersion::ENCRYPTION,
             Self::Instance(_)
             | Self::Metadata(_)
             | Self::Namespace(_)

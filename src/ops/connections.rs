@@ -13,10 +13,10 @@ use compact_str::CompactString;
 use roster_engine::membership::Peer;
 use roster_model::limits::OPERATION_TIMEOUT;
 use roster_runtime::metrics::{MachineUsage, resident_bytes};
-use roster_schema::{NodeReport, RebalanceReport};
+use roster_schema::{EncryptionReport, NodeReport, RebalanceReport};
 use roster_wire::{
     peer::{MemberState, Phase},
-    proto::operator::{ConnectionsAnswer, ConnectionsRequest},
+    proto::operator::{ConnectionsAnswer, ConnectionsRequest, KeyUsage},
 };
 use tokio::time::{Instant, sleep, timeout};
 
@@ -94,7 +94,7 @@ impl Ops {
             let targets: Vec<_> = request.targets.iter().filter_map(|address| address.rsplit_once(':')).collect();
             self.connections.reset_surplus(usize::try_from(keep).unwrap_or(usize::MAX), &targets);
         }
-        let instances = if request.count_instances { self.listed_instances().await } else { None };
+        let instances = if request.detailed { self.listed_instances().await } else { None };
         let MachineUsage { cpu, load, .. } = self.metrics.usage();
         let cluster = self.cluster();
         let unreachable = cluster.peers.iter().filter(|peer| peer.state != MemberState::Up);
@@ -105,10 +105,20 @@ impl Ops {
             can_rebalance: cluster.phase == Phase::Serving && self.group.is_recovered(),
             release: Some(env!("CARGO_PKG_VERSION").to_owned()),
             instances,
+            encryption: request.detailed.then(|| self.key_usage()),
             resident_bytes: resident_bytes(),
             applied: self.group.status().member.and_then(|member| member.applied),
             unreachable: unreachable.map(|peer| peer.address.to_string()).collect(),
         }
+    }
+
+    fn key_usage(&self) -> KeyUsage {
+        let usage = self.group.key_usage();
+        let old_data = usage
+            .old_data
+            .iter()
+            .map(|(dir, key)| (dir.display().to_string(), key.map(|id| id.to_string()).unwrap_or_default()));
+        KeyUsage { key: usage.primary.map(|id| id.to_string()), old_data: old_data.collect() }
     }
 
     /// The number of instances in all lists. Unlike the size of the registry, it counts an instance once while both its
@@ -123,7 +133,16 @@ impl Ops {
     pub async fn node_reports(self: &Arc<Self>) -> Vec<NodeReport> {
         let report = |(address, answer)| {
             let ConnectionsAnswer {
-                count, cpu, load, release, instances, resident_bytes, applied, unreachable, ..
+                count,
+                cpu,
+                load,
+                release,
+                instances,
+                resident_bytes,
+                applied,
+                unreachable,
+                encryption,
+                ..
             } = answer;
             NodeReport {
                 address,
@@ -135,9 +154,13 @@ impl Ops {
                 resident_bytes,
                 applied,
                 unreachable,
+                encryption: encryption.map(|KeyUsage { key, old_data }| {
+                    let old_data = old_data.into_iter().map(|(dir, key)| (dir, Some(key).filter(|id| !id.is_empty())));
+                    EncryptionReport { key, old_data: old_data.collect() }
+                }),
             }
         };
-        let request = ConnectionsRequest { count_instances: true, ..ConnectionsRequest::default() };
+        let request = ConnectionsRequest { detailed: true, ..ConnectionsRequest::default() };
         self.ask_nodes(request).await.into_iter().map(report).collect()
     }
 
@@ -203,7 +226,7 @@ impl Ops {
             nodes.iter().filter(|(_, count)| hosts.len() == nodes.len() && (**count as f64) < average(&counts));
         let targets = targets.map(|(node, _)| node.to_string()).collect();
         tracing::info!(connections = ?nodes, keep, "rebalancing: asking clients to connect to other nodes");
-        self.ask_nodes(ConnectionsRequest { keep: Some(keep), targets, count_instances: false }).await;
+        self.ask_nodes(ConnectionsRequest { keep: Some(keep), targets, detailed: false }).await;
         true
     }
 

@@ -66,7 +66,12 @@ impl DataDir {
 
     /// The directory of the Raft group.
     pub fn raft(&self) -> PathBuf {
-        self.path.join("raft")
+        Self::raft_in(&self.path)
+    }
+
+    /// The directory of the Raft group in the data directory `path`, which may be closed or in use.
+    pub fn raft_in(path: &Path) -> PathBuf {
+        path.join("raft")
     }
 
     /// The directory of the flight recorder.

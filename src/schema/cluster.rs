@@ -201,6 +201,18 @@ pub struct NodeReport {
     pub applied: Option<u64>,
     /// The main addresses of the members whose heartbeats it does not get.
     pub unreachable: Vec<String>,
+    /// With which keys its data is encrypted.
+    pub encryption: Option<EncryptionReport>,
+}
+
+/// With which keys the data of a node is encrypted.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct EncryptionReport {
+    /// The id of its primary key. Null if encryption is off.
+    pub key: Option<String>,
+    /// Its directories that have another key, each with the id of that key, or null if it is not encrypted.
+    pub old_data: BTreeMap<String, Option<String>>,
 }
 
 /// Names a node.

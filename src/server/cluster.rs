@@ -23,7 +23,7 @@ use tonic::service::Routes;
 use crate::server::{
     StartError,
     own_entry::OwnEntry,
-    settings::{ClusterSettings, RoutedMember, ServerSettings},
+    settings::{RoutedMember, ServerSettings},
     tls::{CertificateWatch, load_for_nodes},
 };
 
@@ -86,7 +86,8 @@ pub(super) fn set_dialing(runtime: &Runtime, is_dialing: bool) {
 /// Determines how this node finds its Raft group: the addresses to contact, and whether the node may help to create a
 /// new group or must join an existing one. If the last run has found the data rolled back, this sets that data aside,
 /// and the node joins its former members as a new member.
-pub(super) fn raft_bootstrap(cluster: &ClusterSettings, data: &DataDir, place: &OwnEntry) -> io::Result<Bootstrap> {
+pub(super) fn raft_bootstrap(settings: &ServerSettings, data: &DataDir, place: &OwnEntry) -> io::Result<Bootstrap> {
+    let cluster = &settings.cluster;
     let joins = cluster.join.iter().map(HostPort::to_compact_string);
     let is_initial_member = cluster.join.is_empty();
     let mut seeds: Vec<CompactString> =
@@ -96,7 +97,13 @@ pub(super) fn raft_bootstrap(cluster: &ClusterSettings, data: &DataDir, place: &
     seeds.extend(former_members.into_iter().flatten());
     seeds.sort_unstable();
     seeds.dedup();
-    Ok(Bootstrap { dir: data.raft(), seeds, is_initial_member, suffrage: cluster.suffrage })
+    Ok(Bootstrap {
+        dir: data.raft(),
+        keys: settings.encryption_keys.clone(),
+        seeds,
+        is_initial_member,
+        suffrage: cluster.suffrage,
+    })
 }
 
 /// Serves the cluster port until `stop` is cancelled: the streams of the other nodes, and the gRPC services in

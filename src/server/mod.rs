@@ -45,7 +45,7 @@ use roster_api::{
 use roster_auth::{Authorizer, FirstAdmin};
 use roster_cluster::{
     peer::AddressError,
-    raft::{Group, MemberIdentityError, VersionFileError, check_version, store::StoreError},
+    raft::{Group, KeyCheckError, MemberIdentityError, VersionFileError, check_keys, check_version, store::StoreError},
 };
 use roster_console as console;
 use roster_engine::node::{Input, Membership};
@@ -80,6 +80,9 @@ pub enum StartError {
     /// A newer release has written the data.
     #[error(transparent)]
     Version(#[from] VersionFileError),
+    /// The key file does not fit the data.
+    #[error(transparent)]
+    Keys(#[from] KeyCheckError),
     /// The clock file cannot be read or written.
     #[error(transparent)]
     Ceiling(#[from] CeilingError),
@@ -204,9 +207,11 @@ impl Server {
         let (listeners, cluster_port) = listen_all(settings.host, settings.port)?;
         let addresses = [local(&listeners[0])?, local(&listeners[1])?];
         let place = own_entry::find(&settings.cluster, addresses[0], reachable(addresses[0])).await?;
+        // Before the directory is opened, so that a wrong key changes nothing.
+        check_keys(&DataDir::raft_in(&settings.data), &settings.encryption_keys)?;
         let data = Arc::new(DataDir::open(&settings.data)?);
         check_version(&data.raft(), settings.raft.newest_version)?;
-        let bootstrap = raft_bootstrap(&settings.cluster, &data, &place).map_err(StartError::Quarantine)?;
+        let bootstrap = raft_bootstrap(settings, &data, &place).map_err(StartError::Quarantine)?;
         let metrics = Metrics::install()?;
         let membership = Membership {
             this: data.node_id()?,

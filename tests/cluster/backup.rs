@@ -54,6 +54,49 @@ async fn a_restored_backup_is_a_new_cluster() {
     assert_ne!(groups.0["group"], groups.1["group"], "the restored node has a new group");
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn scheduled_backups_keep_the_newest_and_only_a_good_one_counts() {
+    let mut cluster = Cluster::start_with(&["--write-deadline", "5s"]).await;
+    publish_patiently(&cluster.nodes[0], "db", "secret").await;
+    let dir = tempfile::tempdir().expect("a directory");
+    let old = ["2001-01-01T000000Z", "2002-01-01T000000Z", "2999-01-01T000000Z", "before-the-upgrade"]
+        .map(|time| format!("roster-{time}.backup"));
+    for name in
+        old.iter().cloned().chain(["", ".new"].map(|end| format!("roster-2003-01-01T000000Z.backup.unconfirmed{end}")))
+    {
+        fs::write(dir.path().join(name), "").expect("writes");
+    }
+    let exist = || old.each_ref().map(|name| dir.path().join(name).exists());
+    let age = async |node: &Node| {
+        node.metrics()
+            .await
+            .lines()
+            .find_map(|line| line.strip_prefix("roster_backup_age_seconds ")?.parse::<f64>().ok())
+    };
+    assert_eq!(age(&cluster.nodes[0]).await, None);
+    let address = cluster.nodes[0].address.clone();
+    let back_up = |keep| run(&["backup", path(dir.path()), "--keep", keep, "--server", &address]);
+    eventually("the cluster has its version", async || {
+        group(&cluster.nodes[0]).await.is_some_and(|raft| raft["version"] != 1)
+    })
+    .await;
+    back_up("2").expect("succeeds");
+    assert_eq!((exist(), fs::read_dir(dir.path()).expect("reads").count()), ([false, true, true, true], 4));
+
+    cluster.nodes[1].kill();
+    cluster.nodes[1].start_again();
+    cluster.wait_until_whole().await;
+    let first = until("a restarted node knows the age", DEADLINE, async || age(&cluster.nodes[1]).await).await;
+    until("a second has passed", DEADLINE, async || age(&cluster.nodes[1]).await.filter(|age| *age > first + 1.0))
+        .await;
+    cluster.nodes[1..].iter_mut().for_each(Node::kill);
+    let refused = back_up("1").expect_err("no leader confirms it");
+    assert!(refused.contains("may be outdated"), "{refused}");
+    assert_eq!(exist(), [false, true, true, true]);
+    assert!(refused.contains(".backup.unconfirmed"), "it will never displace a good one: {refused}");
+    assert!(age(&cluster.nodes[0]).await > Some(first + 1.0));
+}
+
 /// Answers the next request with the header of a backup of 10 bytes, and with its first bytes.
 fn begin_answer(listener: &TcpListener, bytes: &str) -> TcpStream {
     let (mut stream, _) = listener.accept().expect("a request");

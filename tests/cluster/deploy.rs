@@ -198,7 +198,9 @@ fn loaded(file: &str) -> String {
 
 /// Whether a line of the sample names files that must exist when a node starts.
 fn names_a_file(line: &str) -> bool {
-    ["certificates", "peer_certificate", "peer_key", "peer_ca"].iter().any(|name| line.starts_with(name))
+    ["certificates", "peer_certificate", "peer_key", "peer_ca", "encryption_key_file"]
+        .iter()
+        .any(|name| line.starts_with(name))
 }
 
 #[test]
@@ -217,7 +219,8 @@ fn the_sample_file_has_every_setting_with_its_default() {
     let is_default = |line: &&str| !names_a_file(line) && !examples.iter().any(|name| line.starts_with(name));
     let defaults: String = sample.lines().filter(is_default).map(|line| format!("{line}\n")).collect();
     assert_eq!(loaded(&defaults), loaded(""));
-    assert_ne!(loaded(&sample), loaded(""));
+    let examples: String = sample.lines().filter(|line| !needs_more(line)).map(|line| format!("{line}\n")).collect();
+    assert_ne!(loaded(&examples), loaded(""));
 }
 
 #[test]

@@ -20,6 +20,7 @@ mod deploy;
 mod dev;
 mod doctor;
 mod drain;
+mod encryption;
 mod explain;
 mod foreign_nodes;
 mod full_restart;

@@ -4,6 +4,7 @@
 use std::fs;
 
 use prost::Message;
+use roster_cluster::encryption::KeyRing;
 use roster_cluster::raft::{decode_entry, encode_entry, store::read_snapshot};
 use roster_engine::{
     node::{Input, Membership, Node, NodeSettings},
@@ -51,7 +52,7 @@ pub fn append(bytes: &[u8]) -> usize {
 pub fn restore(bytes: &[u8]) -> bool {
     let file = tempfile::NamedTempFile::new().expect("a file");
     fs::write(&file, [bytes, &crc32fast::hash(bytes).to_be_bytes()].concat()).expect("is written");
-    read_snapshot(file.path()).map(|(state, _)| serve([state.changes().collect()])).is_ok()
+    read_snapshot(file.path(), &KeyRing::default()).map(|(state, _)| serve([state.changes().collect()])).is_ok()
 }
 
 fn serve(changes: impl IntoIterator<Item = Vec<CommittedChange>>) {

@@ -174,6 +174,7 @@ fn proposals() -> Vec<Proposal> {
     proposals.extend(access_operations().map(Proposal::Access));
     proposals.extend(config_operations().map(Proposal::Config));
     proposals.extend(origin_operations().map(Proposal::Origin));
+    proposals.push(Proposal::ConfirmBackup(5));
     proposals
 }
 
@@ -241,6 +242,7 @@ fn things() -> Vec<CommittedValue> {
     things.extend(switches().into_iter().map(CommittedValue::Switch));
     things.extend(origins().map(CommittedValue::Origin));
     things.push(CommittedValue::Copied(Box::new(CommittedKey::User("ann".into())), 7));
+    things.push(CommittedValue::LastBackup(5));
     things
 }
 

@@ -123,3 +123,18 @@ tests:
         summary: kubernetes has not been heard for 2 min
         description: Its last list stays, also with instances that have ended. roster doctor shows the reason.
   - {eval_time: 8m, alertname: RosterOriginStale, exp_alerts: []}
+
+# Node b lags, and knows only an old backup. Then the backups stop.
+- interval: 1m
+  input_series:
+  - {series: 'roster_backup_age_seconds{job="roster",instance="a"}', values: '86400x4 97200x4'}
+  - {series: 'roster_backup_age_seconds{job="roster",instance="b"}', values: '200000x9'}
+  alert_rule_test:
+  - {eval_time: 3m, alertname: RosterBackupOld, exp_alerts: []}
+  - eval_time: 8m
+    alertname: RosterBackupOld
+    exp_alerts:
+    - exp_labels: {severity: warning, job: roster}
+      exp_annotations:
+        summary: the last good backup is 1d 3h 0m 0s old
+        description: Read the log of roster-backup.service, or of the CronJob.

@@ -26,6 +26,8 @@ settings: |
 secret: ""
 # Name of a secret with the certificates. If empty, the name of the release and -certificates. The secret need not exist.
 certificates: ""
+# Name of a secret with the key encryption.keys. It turns on the encryption of stored data (docs/guides/encryption.md).
+encryptionKeys: ""
 
 # The bridge to Services with the label roster/bridge=true (docs/guides/kubernetes-services.md).
 bridge:
@@ -67,3 +69,14 @@ storage:
 
 networkPolicy:
   enabled: true
+
+# A CronJob that writes backups to a claim of their own (docs/guides/backup.md).
+backup:
+  enabled: false
+  schedule: "17 3 * * *"
+  # The number of backups that are kept.
+  keep: 14
+  storage:
+    size: 5Gi
+    # If empty, the default class of the Kubernetes cluster.
+    className: ""

@@ -3,11 +3,11 @@
 use axum::{body::Body, http::header, response::IntoResponse};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use roster_cluster::raft::{Backup, GroupError, MemberChange};
-use roster_model::{HostPort, Suffrage};
+use roster_model::{HostPort, Proposal, Suffrage};
 use roster_ops::configs::batch::BatchError;
 use roster_schema::{
-    MemberRequest, MemberResponse, RebalanceReport, RestoreNamespaceRequest, RestoreNamespaceResponse,
-    SnapshotResponse, TransferRequest,
+    CHANGED, ChangeResponse, MemberRequest, MemberResponse, RebalanceReport, RestoreNamespaceRequest,
+    RestoreNamespaceResponse, SnapshotResponse, TransferRequest,
 };
 use roster_wire::raft::decode;
 
@@ -81,6 +81,14 @@ pub(crate) async fn backup(context: &Context) -> ApiResult<RawResponse> {
     Ok(RawResponse(
         ([(header::CONTENT_TYPE, "application/octet-stream")], warning, Body::from_stream(chunks)).into_response(),
     ))
+}
+
+/// `POST /roster/v1/cluster/backup/confirm`: records on all nodes that a backup was checked and stored just now. A node
+/// cannot know that from a download.
+pub(crate) async fn confirm_backup(context: &Context) -> ApiResult<ChangeResponse> {
+    let now = context.api.connections.runtime().clock().now().wall;
+    context.propose(context.authorize(Proposal::ConfirmBackup(now))?).await?;
+    Ok(CHANGED)
 }
 
 /// `POST /roster/v1/cluster/restore`: compares the values of one namespace from a backup with the cluster, and with

@@ -77,7 +77,7 @@ fn raft_member_status(status: MemberStatus) -> RaftMemberStatus {
 /// The status of this node, of the other members and of the Raft group.
 fn cluster_status(cluster: &Cluster, members: Vec<MemberDetail>, raft: Status) -> ClusterStatus {
     let Incarnation { node, since } = cluster.this;
-    let Status { part, why, member, problems } = raft;
+    let Status { part, why, member, problems, .. } = raft;
     let problems =
         problems.iter().map(|problem| RaftProblem { kind: problem.kind().into(), text: problem.to_string() });
     ClusterStatus {

@@ -168,6 +168,7 @@ routes! {
         while_loading: true, timeout: OPERATION_REQUEST_TIMEOUT;
     Get "/cluster/backup" DownloadBackup cluster_admin::backup, [] => RawResponse,
         while_loading: true, timeout: OPERATION_REQUEST_TIMEOUT, content_type: "application/octet-stream";
+    Post "/cluster/backup/confirm" ConfirmBackup cluster_admin::confirm_backup, [] => ChangeResponse;
     Post "/cluster/restore" RestoreNamespace cluster_admin::restore, RestoreNamespaceRequest => RestoreNamespaceResponse,
         body_bytes: CONFIG_BODY_BYTES, timeout: BATCH_TIMEOUT;
     Get "/origins" ListOrigins origins::list, [origins::CLIENTS] => Vec<OriginStatus>;

@@ -62,7 +62,7 @@ impl ExportArgs {
         ensure!(!all.is_empty(), "there are no configs to export; check the namespace and the group");
         let query = [("namespaceId", self.namespace.as_str()), ("groupName", group)];
         // Nodes serve this path without a context path too, so the command need not know the context path.
-        let bytes = download(&self.target.server, "/v3/console/cs/config/export2", &query, &self.file).await?;
+        let (bytes, _) = download(&self.target.server, "/v3/console/cs/config/export2", &query, &self.file).await?;
         self.target.report(
             &json!({"file": self.file, "bytes": bytes}),
             &format!("wrote {} configs to {}", all.len(), self.file.display()),

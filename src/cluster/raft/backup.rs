@@ -19,7 +19,10 @@ use roster_model::CommittedValue;
 use tokio::{runtime::Handle, sync::mpsc, task::spawn_blocking};
 use tokio_stream::wrappers::ReceiverStream;
 
-use crate::raft::{applied::AppliedState, store::encode_snapshot};
+use crate::{
+    encryption::{FileEncryptor, KeyRing},
+    raft::{applied::AppliedState, store::encode_snapshot},
+};
 
 /// The maximum number of bytes of a chunk, and the chunks that are encoded ahead of the reader.
 const CHUNK_BYTES: usize = 64 * 1024;
@@ -42,12 +45,18 @@ impl Backup {
 
 /// Streams the applied state in the format of a snapshot file, for a backup or a read replica. Another thread encodes
 /// it as fast as the stream is read, and drops `guard` when it is done. If the reader stalls for a minute, the stream
-/// ends with an error.
-pub(super) fn stream_state(applied: AppliedState, guard: impl Send + 'static) -> BoxStream<'static, io::Result<Bytes>> {
+/// ends with an error. It is encrypted with the primary key of `keys`, if there is one.
+pub(super) fn stream_state(
+    applied: AppliedState,
+    keys: KeyRing,
+    guard: impl Send + 'static,
+) -> BoxStream<'static, io::Result<Bytes>> {
     let (sender, receiver) = mpsc::channel(CHUNKS);
     let encoding = spawn_blocking(move || {
         let _guard = guard;
-        encode_snapshot(&mut ChunkWriter(sender), &applied.state, &applied.meta)
+        let mut file = FileEncryptor::new(ChunkWriter(sender), keys.primary())?;
+        encode_snapshot(&mut file, &applied.state, &applied.meta)?;
+        file.finish().map(drop)
     });
     let error = stream::once(async { encoding.await? }).try_filter_map(|()| async { Ok(None) });
     ReceiverStream::new(receiver).map(Ok).chain(error).boxed()

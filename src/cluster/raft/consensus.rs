@@ -3,7 +3,7 @@
 use roster_engine::{node::Reply, state_machine::State};
 use roster_model::{Proposal, Suffrage};
 
-use crate::raft::{Backup, GroupError, Status};
+use crate::raft::{Backup, GroupError, KeyUsage, Status};
 
 /// A change of the members. Each member is named by its main address (`host:port`).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,6 +49,11 @@ pub trait Consensus: Send + Sync {
     /// The state of the group as this node sees it.
     fn status(&self) -> Status {
         Status::default()
+    }
+
+    /// With which keys the data of this node is encrypted. Reads a few small files.
+    fn key_usage(&self) -> KeyUsage {
+        KeyUsage::default()
     }
 
     /// A cheap copy of the state that this node has applied, which may lag behind the leader. Fails while Raft does not

@@ -26,6 +26,7 @@ use tonic::service::Routes;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
+    encryption::KeyRing,
     peer::{PeerDialer, Peers},
     raft::{
         GroupProblem,
@@ -104,6 +105,8 @@ impl RaftSettings {
 pub struct Bootstrap {
     /// Directory of the group's data.
     pub dir: PathBuf,
+    /// The keys for that data, and for backups.
+    pub keys: KeyRing,
     /// Sorted main addresses. If `is_initial_member`: all nodes that bootstrap the group together, this one included.
     /// Otherwise: members that this node asks to join.
     pub seeds: Vec<CompactString>,
@@ -224,7 +227,7 @@ impl Group {
     ) -> Result<Arc<Self>, MemberIdentityError> {
         IdentityFile::new(&bootstrap.dir).check_finished()?;
         let calls = peers.clone();
-        let medium = OnDisk(bootstrap.dir.join("store"));
+        let medium = OnDisk { dir: bootstrap.dir.join("store"), keys: bootstrap.keys.clone() };
         Self::with(runtime, peers, calls, Arc::new(medium), bootstrap, settings)
     }
 

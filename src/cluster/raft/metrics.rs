@@ -45,6 +45,9 @@ pub fn publish_metrics(status: &Status) {
     }
     gauge!(names::RAFT_PAIRS).set(member.pairs as f64);
     gauge!(names::CLUSTER_VERSION).set(f64::from(member.version.0));
+    if let Some(age) = status.backup_age {
+        gauge!(names::BACKUP_AGE).set(Duration::from_millis(age).as_secs_f64());
+    }
     // A gauge is a double: it holds 32 bits of the hash exactly, but not 64.
     gauge!(names::RAFT_HASH).set((member.hash >> 32) as f64);
 }

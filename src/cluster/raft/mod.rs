@@ -30,6 +30,7 @@ mod read_batch;
 mod read_replica;
 
 mod identity;
+mod key_usage;
 mod lifecycle;
 mod membership;
 mod metrics;
@@ -56,6 +57,7 @@ pub use consensus::{Consensus, MemberChange};
 pub use error::GroupError;
 pub use group::{Bootstrap, Group, PROPOSALS, RaftSettings};
 pub use identity::MemberIdentityError;
+pub use key_usage::{KeyCheckError, KeyUsage, check_keys};
 pub use metrics::publish_metrics;
 pub use offline::{recover, restore};
 pub use outbox::UNCOMMITTED_BYTES;

@@ -20,11 +20,12 @@ use roster_model::{ClusterVersion, NodeId};
 use roster_runtime::{DataDir, DataDirError, durable, random_bits};
 use thiserror::Error;
 
+use crate::encryption::KeyRing;
 use crate::raft::{
     backup::BackupContents,
     identity::{IdentityFile, MemberIdentity, MemberIdentityError},
     quarantine,
-    store::{Medium, OnDisk, Store, StoreError, read_snapshot, salvage},
+    store::{OnDisk, Store, StoreError, read_snapshot, salvage},
     types::{Entry, LeaderId, LogId, RaftMember, SnapshotMeta, TypeConfig, Vote},
     version::{VersionFileError, check_version, note_version},
 };
@@ -50,6 +51,9 @@ pub enum OfflineError {
     /// The store cannot be written.
     #[error("the store cannot be written: {0}")]
     Io(#[from] std::io::Error),
+    /// Nothing can be read of a damaged store.
+    #[error("the damaged store cannot be read: {0}")]
+    Salvage(std::io::Error),
     /// The directory is not empty.
     #[error("{0} has data of a group; a backup is restored to an empty directory")]
     NotEmpty(PathBuf),
@@ -65,20 +69,26 @@ pub enum OfflineError {
 }
 
 /// Fills an empty data directory from a backup. Its node becomes the only member of a new group. Returns the number of
-/// restored things: persistent instances, services, namespaces, switches and so on.
+/// restored things: persistent instances, services, namespaces, switches and so on. `keys` decrypt the backup, and
+/// their primary key encrypts the data directory.
 ///
 /// Works in a directory beside the final one and renames it at the end. If it is interrupted, no node starts on the
 /// data directory until `restore` is run again.
-pub fn restore<'a>(backup: &'a Path, data: &'a Path, address: &'a str) -> BoxFuture<'a, Result<usize, OfflineError>> {
+pub fn restore<'a>(
+    backup: &'a Path,
+    data: &'a Path,
+    address: &'a str,
+    keys: &'a KeyRing,
+) -> BoxFuture<'a, Result<usize, OfflineError>> {
     Box::pin(async move {
         let directory = DataDir::open(data)?;
         let dir = directory.raft();
         if dir.exists() {
             return Err(OfflineError::NotEmpty(dir));
         }
-        let (state, _) = read_snapshot(backup)?;
+        let (state, _) = read_snapshot(backup, keys)?;
         let things = state.count();
-        let beside = fill_beside(&dir, state, address).await?;
+        let beside = fill_beside(&dir, state, address, keys).await?;
         durable::move_to(&beside, &dir)?;
         Ok(things)
     })
@@ -87,14 +97,14 @@ pub fn restore<'a>(backup: &'a Path, data: &'a Path, address: &'a str) -> BoxFut
 /// Creates the Raft data of a new group with `state` in a temporary directory beside `dir`. The node at `address` is
 /// its only member. Removes what an earlier attempt left there. Returns that directory, which the caller must move to
 /// `dir`.
-async fn fill_beside(dir: &Path, state: State, address: &str) -> Result<PathBuf, OfflineError> {
+async fn fill_beside(dir: &Path, state: State, address: &str, keys: &KeyRing) -> Result<PathBuf, OfflineError> {
     let beside = durable::beside(dir);
     if beside.exists() {
         std::fs::remove_dir_all(&beside)?;
     }
     std::fs::create_dir(&beside)?;
     durable::sync_parent(&beside)?;
-    let filled = fill(&beside, state, address).await;
+    let filled = fill(&beside, state, address, keys).await;
     if filled.is_err() {
         // The caller gets the first error. The next run removes what is left.
         let _ = std::fs::remove_dir_all(&beside);
@@ -104,9 +114,9 @@ async fn fill_beside(dir: &Path, state: State, address: &str) -> Result<PathBuf,
 
 /// Writes the Raft data of a new group into `dir`: a snapshot of `state`, a vote, the cluster version, and a new
 /// identity. The node at `address` is the only member. The store is closed when this returns.
-async fn fill(dir: &Path, state: State, address: &str) -> Result<(), OfflineError> {
+async fn fill(dir: &Path, state: State, address: &str, keys: &KeyRing) -> Result<(), OfflineError> {
     let identity = MemberIdentity { group: random_bits()?, id: 1 };
-    let store = Store::open(&dir.join("store"))?;
+    let store = Store::open(&dir.join("store"), keys)?;
     let last = LogId::new(LeaderId { term: 1, node_id: identity.id }, 1);
     let members = alone(identity.id, address, IdentityFile::new(dir).disk_id()?)?;
     let meta = SnapshotMeta { last_log_id: Some(last), last_membership: StoredMembership::new(Some(last), members) };
@@ -127,7 +137,12 @@ async fn fill(dir: &Path, state: State, address: &str) -> Result<(), OfflineErro
 /// If files are damaged, it saves what it can read, says what is lost, and keeps the damaged files.
 ///
 /// If it is interrupted, no node starts on the data directory until `recover` is run again.
-pub fn recover<'a>(data: &'a Path, address: &'a str, dry_run: bool) -> BoxFuture<'a, Result<String, OfflineError>> {
+pub fn recover<'a>(
+    data: &'a Path,
+    address: &'a str,
+    keys: &'a KeyRing,
+    dry_run: bool,
+) -> BoxFuture<'a, Result<String, OfflineError>> {
     Box::pin(async move {
         let directory = DataDir::open(data)?;
         let dir = directory.raft();
@@ -136,12 +151,12 @@ pub fn recover<'a>(data: &'a Path, address: &'a str, dry_run: bool) -> BoxFuture
             // An earlier run was interrupted between its last two steps.
             durable::move_to(&beside, &dir)?;
         }
-        let (identity, store) = match open_member(&dir) {
+        let (identity, store) = match open_member(&dir, keys) {
             Err(
                 OfflineError::Store(StoreError::Damaged { .. } | StoreError::Stuck { .. })
                 | OfflineError::Identity(MemberIdentityError::Damaged { .. })
                 | OfflineError::Version(VersionFileError::Io(..)),
-            ) => return recover_damaged(&dir, address, dry_run).await,
+            ) => return recover_damaged(&dir, address, keys, dry_run).await,
             opened => opened?,
         };
         let file = IdentityFile::new(&dir);
@@ -185,7 +200,7 @@ pub fn recover<'a>(data: &'a Path, address: &'a str, dry_run: bool) -> BoxFuture
 
 /// Opens the Raft store of a stopped node, and returns it with the node's identity. Fails if the data is damaged or
 /// from a newer release, and with `Empty` if the node was never a member.
-fn open_member(dir: &Path) -> Result<(MemberIdentity, Store), OfflineError> {
+fn open_member(dir: &Path, keys: &KeyRing) -> Result<(MemberIdentity, Store), OfflineError> {
     check_version(dir, ClusterVersion::NEWEST)?;
     let file = IdentityFile::new(dir);
     let store = dir.join("store");
@@ -197,14 +212,14 @@ fn open_member(dir: &Path) -> Result<(MemberIdentity, Store), OfflineError> {
         });
     };
     file.disk_id()?;
-    Ok((identity, OnDisk(store).open()?))
+    Ok((identity, OnDisk { dir: store, keys: keys.clone() }.open_as_it_is()?))
 }
 
 /// Salvages what is readable of the damaged data in `dir`, and replaces it by a new group with only this node. The
 /// damaged files are moved to the quarantine directory. Returns a report of what is saved and lost. A dry run only
 /// reports.
-async fn recover_damaged(dir: &Path, address: &str, dry_run: bool) -> Result<String, OfflineError> {
-    let saved = salvage(&dir.join("store"))?;
+async fn recover_damaged(dir: &Path, address: &str, keys: &KeyRing, dry_run: bool) -> Result<String, OfflineError> {
+    let saved = salvage(&dir.join("store"), keys).map_err(OfflineError::Salvage)?;
     let gaps: Vec<String> =
         saved
             .lost
@@ -235,7 +250,7 @@ async fn recover_damaged(dir: &Path, address: &str, dry_run: bool) -> Result<Str
     if dry_run {
         lines.push("recover would make this node the only member of a new group. Another member or a backup may have more. Nothing was changed".into());
     } else {
-        let beside = fill_beside(dir, saved.applied.state, address).await?;
+        let beside = fill_beside(dir, saved.applied.state, address, keys).await?;
         let kept = quarantine::set_aside(dir)?;
         quarantine::clear_marks(dir)?;
         durable::move_to(&beside, dir)?;

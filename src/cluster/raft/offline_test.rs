@@ -19,7 +19,7 @@ use super::{
     store::Store,
     types::SnapshotMeta,
 };
-use crate::raft::store::encode_snapshot;
+use crate::{encryption::KeyRing, raft::store::encode_snapshot};
 
 const ADDRESS: &str = "127.0.0.1:8848";
 
@@ -54,7 +54,7 @@ fn backup(dir: &Path, state: &State) -> PathBuf {
 
 /// Index of the last log entry, and the number of voters.
 fn kept(data: &Path) -> (Option<u64>, usize) {
-    let store = Store::open(&data.join("raft/store")).expect("is whole");
+    let store = Store::open(&data.join("raft/store"), &KeyRing::default()).expect("is whole");
     let state = finished(async { Ok(store.log().get_log_state().await?) });
     (state.last_log_id.map(|last| last.index), store.shared().current().meta.last_membership.voter_ids().count())
 }
@@ -66,7 +66,7 @@ fn a_restore_can_be_repeated_after_an_interruption() {
     for waits in 0.. {
         let data = dir.path().join(format!("data{waits}"));
         let file = IdentityFile::new(&data.join("raft"));
-        if interrupted(restore(&backup, &data, ADDRESS), waits).is_some() {
+        if interrupted(restore(&backup, &data, ADDRESS, &KeyRing::default()), waits).is_some() {
             assert!(waits > 2, "it was interrupted several times");
             break;
         }
@@ -80,7 +80,7 @@ fn a_restore_can_be_repeated_after_an_interruption() {
         let _ = Command::new("cp").arg("-r").args([&left, &data]).output().expect("cp runs");
         let file = IdentityFile::new(&data.join("raft"));
         file.check_finished().expect_err("what was left is there");
-        finished(restore(&backup, &data, ADDRESS));
+        finished(restore(&backup, &data, ADDRESS, &KeyRing::default()));
         file.check_finished().expect("a node may start");
         assert!(file.load().expect("reads").is_some());
         assert_eq!(kept(&data), (Some(1), 1));
@@ -92,9 +92,11 @@ fn a_restore_that_fails_leaves_the_directory_empty() {
     let dir = tempfile::tempdir().expect("a directory");
     let (broken, data) = (dir.path().join("backup"), dir.path().join("data"));
     fs::write(&broken, "no backup").expect("is written");
-    interrupted(restore(&broken, &data, ADDRESS), usize::MAX).expect("ends").expect_err("is refused");
+    interrupted(restore(&broken, &data, ADDRESS, &KeyRing::default()), usize::MAX)
+        .expect("ends")
+        .expect_err("is refused");
     IdentityFile::new(&data.join("raft")).check_finished().expect("a node may start");
-    finished(restore(&backup(dir.path(), &State::default()), &data, ADDRESS));
+    finished(restore(&backup(dir.path(), &State::default()), &data, ADDRESS, &KeyRing::default()));
 }
 
 #[test]
@@ -103,16 +105,16 @@ fn an_interrupted_recovery_blocks_the_start_until_it_is_repeated() {
     let backup = backup(dir.path(), &State::default());
     for waits in 0.. {
         let data = dir.path().join(format!("data{waits}"));
-        finished(restore(&backup, &data, ADDRESS));
+        finished(restore(&backup, &data, ADDRESS, &KeyRing::default()));
         let file = IdentityFile::new(&data.join("raft"));
         let old = file.load().expect("reads").expect("an identity");
-        if interrupted(recover(&data, ADDRESS, false), waits).is_some() {
+        if interrupted(recover(&data, ADDRESS, &KeyRing::default(), false), waits).is_some() {
             assert!(waits > 1, "it was interrupted several times");
             break;
         }
         let refused = file.check_finished().expect_err("no node starts here");
         assert!(matches!(refused, MemberIdentityError::Recovering { .. }), "after {waits} waits: {refused}");
-        finished(recover(&data, ADDRESS, false));
+        finished(recover(&data, ADDRESS, &KeyRing::default(), false));
         file.check_finished().expect("a node may start");
         let new = file.load().expect("reads").expect("an identity");
         assert!(new.group != old.group && new.id == old.id);
@@ -128,7 +130,8 @@ fn a_backup_with_a_newer_cluster_version_is_refused() {
     }
     assert_eq!(state.version(), newer, "it only grows");
     let data = dir.path().join("data");
-    let refused = interrupted(restore(&backup(dir.path(), &state), &data, ADDRESS), usize::MAX).expect("ends");
+    let refused = interrupted(restore(&backup(dir.path(), &state), &data, ADDRESS, &KeyRing::default()), usize::MAX)
+        .expect("ends");
     assert!(refused.is_err_and(|error| error.to_string().contains("Use a newer release")));
     assert!(!data.join("raft").exists());
 }

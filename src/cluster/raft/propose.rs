@@ -29,7 +29,7 @@ use roster_wire::{
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::raft::{
-    Consensus, GroupError, MemberChange, Status,
+    Consensus, GroupError, KeyUsage, MemberChange, Status,
     applied::SharedAppliedState,
     backup::{Backup, stream_state},
     checkpoint::Checkpoint,
@@ -151,7 +151,11 @@ impl Consensus for Group {
             applied.ok_or_else(|| GroupError::Unavailable(self.running().err().unwrap_or_else(|| BEHIND.into())))?;
         let doubt = self.problems.lock().iter().find(|problem| problem.stops_serving()).map(ToString::to_string);
         let warning = doubt.or(confirmed.err().map(|why| why.to_string()));
-        Ok(Backup { chunks: stream_state(applied, lock), warning })
+        Ok(Backup { chunks: stream_state(applied, self.bootstrap.keys.clone(), lock), warning })
+    }
+
+    fn key_usage(&self) -> KeyUsage {
+        KeyUsage::of(&self.bootstrap.dir, &self.bootstrap.keys)
     }
 
     fn has_leader(&self) -> bool {

@@ -20,6 +20,7 @@ use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::{
+    encryption::KeyRing,
     peer::{MESSAGE_BYTES, invalid_message},
     raft::{
         backup::stream_state,
@@ -31,6 +32,7 @@ use crate::{
         membership::MemberChangeError,
         outbox::encode_answer,
         propose::Attempt,
+        store::SnapshotData,
         types::{Snapshot, TypeConfig},
     },
 };
@@ -192,9 +194,9 @@ impl Raft for RaftService {
             let written = off_thread(move || receiving.write(&bytes).map(|()| receiving)).await;
             receiving = written.map_err(internal)?.map_err(internal)?;
         }
-        let snapshot = receiving.finish();
         // Openraft stops if it cannot install a snapshot. The sender's fault must not do that to this node.
-        let snapshot = off_thread(move || snapshot.is_intact().then_some(snapshot)).await.map_err(internal)?;
+        let snapshot =
+            off_thread(move || receiving.finish().ok().filter(SnapshotData::is_intact)).await.map_err(internal)?;
         let snapshot = snapshot.ok_or_else(|| Status::data_loss("the snapshot is incomplete or damaged"))?;
         let answer = running.raft.install_full_snapshot(vote, Snapshot { meta, snapshot }).await.map_err(internal)?;
         Ok(Response::new(proto::SnapshotAnswer { vote: Some(encode_vote(&answer.vote)) }))
@@ -263,7 +265,7 @@ impl Raft for RaftService {
         &self,
         request: Request<proto::DownloadRequest>,
     ) -> Result<Response<Self::DownloadStream>, Status> {
-        let chunks = stream_state(self.raft_of(request.into_inner().target)?.shared.current(), ());
+        let chunks = stream_state(self.raft_of(request.into_inner().target)?.shared.current(), KeyRing::default(), ());
         let pieces = chunks.map_ok(|bytes| proto::SnapshotPiece { piece: Some(Piece::Bytes(bytes)) });
         Ok(Response::new(Box::pin(pieces.map_err(internal))))
     }

@@ -2,7 +2,7 @@
 
 use openraft::{Instant, ServerState};
 use openraft_rt::WatchReceiver;
-use roster_model::{ClusterVersion, Millis, NodeId, Suffrage};
+use roster_model::{ClusterVersion, CommittedKey, CommittedValue, Millis, NodeId, Suffrage};
 
 use crate::raft::{
     GroupProblem,
@@ -22,6 +22,8 @@ pub struct Status {
     pub member: Option<MemberStatus>,
     /// What this node has found wrong.
     pub problems: Vec<GroupProblem>,
+    /// Milliseconds since the last scheduled backup was confirmed. None if there never was one.
+    pub backup_age: Option<Millis>,
 }
 
 /// What a member knows.
@@ -124,7 +126,11 @@ impl Group {
         if quarantined.exists() {
             problems.push(GroupProblem::Quarantine(quarantined));
         }
-        Status { part, why, member, problems }
+        let backup_age = match self.applied().and_then(|shared| shared.current().state.get(&CommittedKey::LastBackup)) {
+            Some(CommittedValue::LastBackup(at)) => Some(self.runtime.clock().now().wall.saturating_sub(at)),
+            _ => None,
+        };
+        Status { part, why, member, problems, backup_age }
     }
 
     /// Returns `AddressChanged` if the group has stored another main address for this node than the one that it

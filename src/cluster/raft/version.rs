@@ -48,7 +48,7 @@ pub fn check_version(dir: &Path, newest: ClusterVersion) -> Result<(), VersionFi
 }
 
 /// Reads the cluster version that is noted in `dir`. Without the file it is the first version.
-fn load(dir: &Path) -> Result<ClusterVersion, VersionFileError> {
+pub(super) fn load(dir: &Path) -> Result<ClusterVersion, VersionFileError> {
     let failed = |cause| VersionFileError::Io(dir.join(NAME), cause);
     let Some(line) = durable::read(&dir.join(NAME)).map_err(failed)? else { return Ok(ClusterVersion::FIRST) };
     let version = durable::unseal(&line).and_then(|line| line.strip_prefix(PREFIX)?.parse().ok());

@@ -353,6 +353,8 @@ operations! {
     WriteSnapshot "writeSnapshot" Admin, Audited;
     /// Returns all persistent data, with the hashes of passwords and the keys for tokens.
     DownloadBackup "downloadBackup" Admin, Audited;
+    /// Records that a backup was checked and stored, for the metric of its age.
+    ConfirmBackup "confirmBackup" Admin, Audited;
     /// Compares values of a namespace from a backup with the cluster, and writes them if asked to.
     RestoreNamespace "restoreNamespace" Admin, Audited;
     /// Returns the state of the migration, of linked sites and of the bridge to Kubernetes.

@@ -141,6 +141,7 @@ impl Protected for Proposal {
             | Self::Switch(_)
             | Self::Forget(_)
             | Self::RaiseVersion(_)
+            | Self::ConfirmBackup(_)
             | Self::Origin(_) => AccessTarget::Server,
         }
     }

@@ -70,6 +70,7 @@ impl Edit<'_> {
             }
             Proposal::RaiseVersion(to) if to > self.state.version() => self.put(CommittedValue::ClusterVersion(to)),
             Proposal::RaiseVersion(_) => {}
+            Proposal::ConfirmBackup(at) => self.put(CommittedValue::LastBackup(at)),
         }
         Outcome::Done
     }

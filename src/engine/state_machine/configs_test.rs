@@ -1,8 +1,8 @@
 //! Changes of configs, and which former versions are kept.
 
 use roster_model::{
-    Audience, ChangedBy, Config, ConfigAttributes, ConfigError, ConfigKey, ConfigOperation, Outcome, Precondition,
-    Proposal, ProposalId, limits, md5_of,
+    Audience, ChangedBy, ClusterVersion, Config, ConfigAttributes, ConfigError, ConfigKey, ConfigOperation, Outcome,
+    Precondition, Proposal, ProposalId, limits, md5_of,
 };
 
 use crate::{
@@ -150,4 +150,29 @@ fn gray_releases_push_out_no_version_of_the_config() {
     }
     let versions = scene.versions("a");
     assert_eq!((versions.len(), versions.last().expect("some").as_str()), (3 + limits::FORMER_CONFIGS, "good ann"));
+}
+
+#[test]
+fn a_config_that_clients_encrypt_takes_no_plain_content() {
+    let encrypted = |id, content| {
+        Config::new(key(id), content, ConfigAttributes { data_key: Some("k".into()), ..Default::default() }, by("ann"))
+    };
+    let mut scene = Scene::new();
+    for config in [encrypted("cipher-aes-old", "c1"), config("cipher-aes-old", "plain")] {
+        assert_eq!(scene.publish(config), Outcome::Done, "older members would accept it");
+    }
+    scene.machine.propose(Proposal::RaiseVersion(ClusterVersion::ENCRYPTION));
+    assert_eq!(scene.publish(encrypted("cipher-aes-db", "c1")), Outcome::Done);
+    let plain = config("cipher-aes-db", "plain");
+    for refused in [Config { audience: Audience::Tag("blue".into()), ..plain.clone() }, plain] {
+        assert!(
+            matches!(scene.publish(refused), Outcome::Refused(why) if why.to_string().contains("encryptedDataKey"))
+        );
+    }
+    assert_eq!(scene.versions("cipher-aes-db"), ["c1 -"]);
+    // The same ciphertext comes back from an export, which has no key.
+    let accepted = [config("cipher-aes-db", "c1"), encrypted("cipher-aes-db", "c2"), config("cipher-aes-old", "text")];
+    for config in accepted.into_iter().chain([encrypted("other", "c1"), config("other", "plain")]) {
+        assert_eq!(scene.publish(config), Outcome::Done);
+    }
 }

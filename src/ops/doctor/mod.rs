@@ -43,13 +43,19 @@ impl Ops {
         let others = self.other_nodes();
         let remote = async {
             if local_only {
-                return (Vec::new(), None, Vec::new());
+                return (Vec::new(), None, Vec::new(), None);
             }
             let request = proto::ExamineRequest { language: language.code().to_owned() };
             let findings = others.gather(request, |mut node, request| async move { node.examine(request).await }, Some);
-            tokio::join!(findings, divergence(language, self, &others), blockers(language, self))
+            tokio::join!(
+                findings,
+                divergence(language, self, &others),
+                blockers(language, self),
+                unencrypted(language, self)
+            )
         };
-        let (own, (responses, different, blockers)) = tokio::join!(self.local_findings(language, recorded), remote);
+        let (own, (responses, different, blockers, unencrypted)) =
+            tokio::join!(self.local_findings(language, recorded), remote);
         let mut nodes = vec![self.cluster().address.clone()];
         nodes.extend(responses.iter().map(|(node, _)| node.clone()));
         let mut modes = BTreeMap::from([(nodes[0].clone(), self.authorizer.mode().to_string())]);
@@ -70,6 +76,7 @@ impl Ops {
             silent
                 .chain(different)
                 .chain(blockers)
+                .chain(unencrypted)
                 .chain(of_auth_modes(language, &modes))
                 .map(|finding| (finding, Vec::new())),
         );
@@ -91,6 +98,18 @@ fn of_auth_modes(language: Language, modes: &BTreeMap<CompactString, String>) ->
     let problem = phrase!(language, "nodes-differ-setting-auth", all);
     let advice = phrase!(language, "give-all-nodes-same");
     (modes.values().min() != modes.values().max()).then(|| Finding::new(true, "auth_differs", problem, advice))
+}
+
+/// Reports the nodes that store their data in the clear, if others encrypt it.
+async fn unencrypted(language: Language, ops: &Arc<Ops>) -> Option<Finding> {
+    let reports = ops.node_reports().await;
+    let with_key = |has_key: bool| {
+        reports.iter().filter(move |node| node.encryption.as_ref().is_some_and(|own| own.key.is_some() == has_key))
+    };
+    with_key(true).next()?;
+    let nodes = with_key(false).map(|node| node.address.as_str()).collect::<Vec<_>>().join(", ");
+    let problem = phrase!(language, "nodes-unencrypted", nodes);
+    (!nodes.is_empty()).then(|| Finding::new(true, "unencrypted", problem, phrase!(language, "give-key-file")))
 }
 
 /// Reports each blocker that would make a next step of the migration from Nacos refuse.

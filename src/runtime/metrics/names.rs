@@ -168,6 +168,8 @@ metrics! {
     pub RAFT_MEMBERS: Gauge "roster_raft_members" ["votes"];
     /// The cluster version that this node has applied.
     pub CLUSTER_VERSION: Gauge "roster_cluster_version" [];
+    /// Seconds since `roster cluster backup --keep` last stored a good backup of the cluster. Absent before the first.
+    pub BACKUP_AGE: Gauge "roster_backup_age_seconds" [];
     /// Keys in the applied Raft state.
     pub RAFT_PAIRS: Gauge "roster_raft_pairs" [];
     /// Upper half of the hash of the applied Raft state; equal on nodes that applied the same entries.

@@ -22,7 +22,7 @@ pub use raw::{LogFormat, RawSettings};
 use roster_api::{dns::DnsSettings, http};
 use roster_auth as auth;
 use roster_bridge::KubernetesScope;
-use roster_cluster::raft;
+use roster_cluster::{encryption::KeyRing, raft};
 use roster_engine::node;
 use roster_model::NamespaceQuotas;
 use roster_ops::recorder::RecorderSettings;
@@ -40,6 +40,8 @@ pub struct ServerSettings {
     pub port: u16,
     /// Data directory of this node.
     pub data: PathBuf,
+    /// The keys that encrypt the data and backups. Empty if encryption is off.
+    pub encryption_keys: KeyRing,
     /// Log filter in the syntax of `tracing`.
     pub log: String,
     /// Format of log lines.

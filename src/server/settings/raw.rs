@@ -18,7 +18,7 @@ use roster_api::{
 };
 use roster_auth::AuthMode;
 use roster_bridge::KubernetesScope;
-use roster_cluster::raft;
+use roster_cluster::{encryption::KeyRing, raft};
 use roster_engine::{configs::ConfigLimits, distro::LeaseSettings, membership::MemberSettings, node, push, registry};
 use roster_model::{
     ClusterVersion, ContextPath, DEFAULT_NAMESPACE, HostPort, Millis, NamespaceQuotas, PEER_OFFSET, QuotaTable,
@@ -120,6 +120,8 @@ settings! {
     admin_password: OptionalSetting<SecretSetting> = OptionalSetting(None);
     /// Shared secret of the cluster nodes; use ROSTER_PEER_SECRET or the file, because other users of this machine can see flags
     peer_secret: OptionalSetting<SecretSetting> = OptionalSetting(None);
+    /// File from `roster encryption add-key`; turns on the encryption of stored data and backups [default: none]
+    encryption_key_file: OptionalSetting<PathBuf> = OptionalSetting(None);
     /// Accept clients with TLS: off, both (with and without), or only [default: both if there is a certificate, otherwise off]
     tls: OptionalSetting<TlsMode> = OptionalSetting(None);
     /// PEM file with the certificate of this node and those of its issuers; turns on TLS for clients [default: none]
@@ -302,7 +304,8 @@ impl RawSettings {
         let tls = complete.tls().map_err(refused)?;
         let cluster = complete.cluster().map_err(refused)?;
         let dns = complete.dns().map_err(refused)?;
-        Ok(ServerSettings { dns, ..complete.into_settings(tls, cluster) })
+        let encryption_keys = complete.encryption_keys().map_err(refused)?;
+        Ok(ServerSettings { dns, encryption_keys, ..complete.into_settings(tls, cluster) })
     }
 }
 
@@ -451,6 +454,17 @@ impl CompleteSettings {
         given.check()
     }
 
+    /// Reads the key file. The ring is empty if there is none. An error names the setting and its problem.
+    fn encryption_keys(&self) -> Result<KeyRing, (&'static str, String)> {
+        let Some(file) = &self.encryption_key_file.0 else { return Ok(KeyRing::default()) };
+        refuse(
+            (1..ClusterVersion::ENCRYPTION.0).contains(&self.max_cluster_version),
+            "encryption_key_file",
+            &format!("needs cluster version {}, which max_cluster_version forbids", ClusterVersion::ENCRYPTION),
+        )?;
+        KeyRing::load(file).map_err(|error| ("encryption_key_file", error.to_string()))
+    }
+
     /// The settings of the flight recorder. `None` if it is off, because its size or its age is 0.
     fn recorder(&self) -> Option<RecorderSettings> {
         let settings = RecorderSettings { bytes: self.recorder_bytes, age: self.recorder_age.0 };
@@ -488,7 +502,7 @@ impl CompleteSettings {
     }
 
     /// Builds the final settings from values that are already validated. `auth` and `probe_targets` get their defaults
-    /// here, which depend on `host`. `dns` is left `None`, for the caller to set.
+    /// here, which depend on `host`. The caller sets those that are off by default, such as `dns`.
     fn into_settings(mut self, tls: Option<TlsSettings>, cluster: ClusterSettings) -> ServerSettings {
         let limit = |limit: usize| (limit > 0).then_some(limit);
         let recorder = self.recorder();
@@ -554,6 +568,7 @@ impl CompleteSettings {
             trusted_proxies: self.trusted_proxies.0,
             http_idle: self.http_idle.0,
             dns: None,
+            encryption_keys: KeyRing::default(),
             shutdown_grace: self.shutdown_grace.0,
             quotas: Arc::new(NamespaceQuotas {
                 instances: self.instance_quota.0.unwrap_or_default(),

@@ -6,6 +6,7 @@ use openraft::{
     EntryPayload, RaftLogReader,
     storage::{RaftLogStorage, RaftStateMachine},
 };
+use roster_cluster::encryption::KeyRing;
 use roster_cluster::raft::{store::Store, types::Entry};
 use roster_engine::state_machine::State;
 use roster_wire::raft::decode_command;
@@ -86,7 +87,7 @@ fn told(notes: &str) -> Told {
 /// Opens the store after a power cut, and compares it with the notes. Returns what is wrong.
 pub async fn check(image: &Path, notes: &str) -> Result<(), String> {
     let told = told(notes);
-    let store = Store::open(&image.join("raft")).map_err(|error| error.to_string())?;
+    let store = Store::open(&image.join("raft"), &KeyRing::default()).map_err(|error| error.to_string())?;
     let (mut log, mut machine) = (store.log(), store.state_machine(Arc::new(drop)));
     let state = log.get_log_state().await.map_err(|error| error.to_string())?;
     let entries = log.try_get_log_entries(0..).await.map_err(|error| error.to_string())?;

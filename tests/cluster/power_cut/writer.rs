@@ -14,6 +14,7 @@ use openraft::{
     vote::RaftLeaderId,
 };
 use parking_lot::Mutex;
+use roster_cluster::encryption::KeyRing;
 use roster_cluster::raft::{
     store::{LogStore, StateMachine, Store, encode_snapshot},
     types::{Entry, LeaderId, LogId, RaftCommand, SnapshotMeta, TypeConfig, Vote},
@@ -192,7 +193,7 @@ impl Writer {
         let mut receiving = self.store.snapshots().receive().expect("begins");
         bytes.chunks(10_000).for_each(|chunk| receiving.write(chunk).expect("takes"));
         note(&self.notes, &format!("state {} {}", last.index, state.hash()));
-        self.machine.install_snapshot(&meta, receiving.finish()).await.expect("installs");
+        self.machine.install_snapshot(&meta, receiving.finish().expect("is complete")).await.expect("installs");
         note(&self.notes, &format!("shown {}\nsnapshot {}", last.index, last.index));
         (self.progress.state, self.progress.applied, self.progress.snapshot) = (state, Some(last), Some(last.index));
         self.begin(&format!("purge {} {}", last.index, last.leader_id.term));
@@ -233,7 +234,7 @@ pub async fn work(root: &Path, seed: u64) {
     let notes = Arc::new(Mutex::new(File::create(root.join("notes")).expect("is made")));
     let (mut progress, mut chance) = (Progress::default(), Chance::new(seed, 0));
     for life in 0..LIVES {
-        let store = Store::open(&root.join("raft")).expect("opens");
+        let store = Store::open(&root.join("raft"), &KeyRing::default()).expect("opens");
         let (log, machine) = (store.log(), store.state_machine(Arc::new(drop)));
         let seen = (store.shared().current().meta.last_log_id, store.shared().current().state.hash());
         assert_eq!(seen, (progress.applied, progress.state.hash()), "the store opens without a power cut");

@@ -34,7 +34,7 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 
 {{/* Changes when an upgrade may replace the pods. */}}
 {{- define "roster.podChecksum" -}}
-{{- $values := omit .Values "replicas" "service" "networkPolicy" "repairRevision" -}}
+{{- $values := omit .Values "replicas" "service" "networkPolicy" "repairRevision" "backup" -}}
 {{- list $values (include "roster.peers" .) .Chart.Version .Chart.AppVersion | toJson | sha256sum -}}
 {{- end -}}
 

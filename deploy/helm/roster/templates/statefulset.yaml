@@ -138,6 +138,10 @@ spec:
               fieldPath: metadata.namespace
           {{- end }}
         {{- end }}
+        {{- if .Values.encryptionKeys }}
+        - name: ROSTER_ENCRYPTION_KEY_FILE
+          value: /etc/roster-encryption/encryption.keys
+        {{- end }}
         {{- if $onlyTls }}
         # For commands in this container.
         - name: ROSTER_SERVER
@@ -211,7 +215,16 @@ spec:
         - {name: data, mountPath: /var/lib/roster}
         - {name: settings, mountPath: /etc/roster, readOnly: true}
         - {name: certificates, mountPath: /etc/roster-certificates, readOnly: true}
+        {{- if .Values.encryptionKeys }}
+        - {name: encryption, mountPath: /etc/roster-encryption, readOnly: true}
+        {{- end }}
       volumes:
+      {{- with .Values.encryptionKeys }}
+      - name: encryption
+        secret:
+          secretName: {{ . }}
+          defaultMode: 0440
+      {{- end }}
       # Nodes use TLS if this secret exists when they start; see docs/guides/kubernetes.md.
       - name: certificates
         secret:

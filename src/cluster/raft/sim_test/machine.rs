@@ -156,6 +156,7 @@ fn begin(machine: &mut Machine, seed: u64) -> (Arc<Group>, Arc<Peers>) {
     let medium = InMemory { disk: machine.disk.clone(), snapshots: machine.dir().join("snapshots") };
     let bootstrap = Bootstrap {
         dir: machine.dir(),
+        keys: crate::encryption::KeyRing::default(),
         seeds: machine.seeds.clone(),
         is_initial_member: machine.is_initial_member,
         suffrage: machine.suffrage,

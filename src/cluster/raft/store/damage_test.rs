@@ -16,7 +16,7 @@ const SHORT_OPEN_TIMEOUT: Duration = Duration::from_secs(3);
 async fn used() -> (tempfile::TempDir, std::path::PathBuf) {
     let dir = tempfile::tempdir().expect("a directory");
     let store_dir = dir.path().join("raft");
-    let store = Store::open(&store_dir).expect("is made");
+    let store = Store::open(&store_dir, &KeyRing::default()).expect("is made");
     let mut log = store.log();
     append(&mut log, entries(1, 0..200)).await;
     suite_test::vote(&mut log, 2).await;
@@ -27,7 +27,7 @@ async fn used() -> (tempfile::TempDir, std::path::PathBuf) {
 }
 
 fn damage(store_dir: &Path) -> String {
-    match Store::open_within(store_dir, SHORT_OPEN_TIMEOUT) {
+    match Store::open_within(store_dir, &KeyRing::default(), SHORT_OPEN_TIMEOUT) {
         Ok(_) => panic!("opens"),
         Err(error) => {
             assert!(matches!(error, StoreError::Damaged { .. } | StoreError::Stuck { .. }), "{error}");
@@ -77,13 +77,13 @@ async fn errors_name_missing_files_and_say_what_to_do_about_other_formats() {
     let format = |format: u8| [&[format][..], &crc32fast::hash(&[format]).to_be_bytes()].concat();
     for other in [5, 7] {
         fs::write(store_dir.join("format"), format(other)).expect("writes");
-        let error = Store::open(&store_dir).err().expect("has another format").to_string();
+        let error = Store::open(&store_dir, &KeyRing::default()).err().expect("has another format").to_string();
         for part in [&format!("has format {other}"), "only format 6", "start the version"] {
             assert!(error.contains(part), "{error}");
         }
     }
     fs::write(store_dir.join("format"), format(6)).expect("writes");
-    drop(Store::open(&store_dir).expect("opens"));
+    drop(Store::open(&store_dir, &KeyRing::default()).expect("opens"));
     flip(&store_dir.join("format"), 3);
     assert!(damage(&store_dir).contains("format"));
     for (name, says) in [("format", "format"), ("witness", "witness")] {
@@ -99,13 +99,16 @@ async fn a_damaged_snapshot_cannot_be_read() {
     let path =
         fs::read_dir(store_dir.join("snapshots")).expect("a directory").next().expect("one").expect("one").path();
     let whole = fs::read(&path).expect("reads");
-    assert_eq!(read_snapshot(&path).expect("reads").1.last_log_id.map(|id: LogId| id.index), Some(199));
+    assert_eq!(
+        read_snapshot(&path, &KeyRing::default()).expect("reads").1.last_log_id.map(|id: LogId| id.index),
+        Some(199)
+    );
     for at in (0..whole.len()).step_by(397) {
         flip(&path, at);
-        assert!(read_snapshot(&path).is_err(), "byte {at}");
+        assert!(read_snapshot(&path, &KeyRing::default()).is_err(), "byte {at}");
         flip(&path, at);
         fs::write(&path, &whole[..at]).expect("writes");
-        assert!(read_snapshot(&path).is_err(), "cut off at {at}");
+        assert!(read_snapshot(&path, &KeyRing::default()).is_err(), "cut off at {at}");
         fs::write(&path, &whole).expect("writes");
     }
     flip(&path, whole.len() / 2);
@@ -118,12 +121,12 @@ async fn an_empty_directory_and_an_unfinished_store_become_a_new_store() {
     let (dir, store_dir) = used().await;
     fs::remove_dir_all(&store_dir).expect("is there");
     fs::create_dir(&store_dir).expect("is made");
-    assert!(!Store::open(&store_dir).expect("is made").log().has_data());
+    assert!(!Store::open(&store_dir, &KeyRing::default()).expect("is made").log().has_data());
     fs::remove_dir_all(&store_dir).expect("is there");
     // An earlier process did not finish creating the store.
     fs::create_dir_all(dir.path().join("raft.new/db")).expect("is made");
     fs::write(dir.path().join("raft.new/db/conf"), "half").expect("writes");
-    assert!(!Store::open(&store_dir).expect("is made").log().has_data());
+    assert!(!Store::open(&store_dir, &KeyRing::default()).expect("is made").log().has_data());
     fs::create_dir_all(dir.path().join("other/db")).expect("is made");
     assert!(damage(&dir.path().join("other")).contains("format"), "an incomplete store is not completed");
 }
@@ -143,7 +146,7 @@ async fn a_flipped_bit_is_noticed_or_harmless() {
     let live = whole.windows(9).rposition(|bytes| bytes == b"10.0.0.42").expect("is in the log");
     for at in [live, length / 7, length / 3, length / 2] {
         flip(&path, at);
-        match Store::open_within(&store_dir, SHORT_OPEN_TIMEOUT) {
+        match Store::open_within(&store_dir, &KeyRing::default(), SHORT_OPEN_TIMEOUT) {
             Ok(store) => {
                 let found = store.log().try_get_log_entries(0..).await.expect("reads");
                 assert!(found.len() == 200, "{} of 200 with byte {at} of {length}", found.len());

@@ -25,6 +25,7 @@ use std::{
 use futures_util::future::BoxFuture;
 use roster_runtime::durable;
 
+use crate::encryption::KeyId;
 use crate::raft::store::{
     StoreError,
     disk::{BarrierCallback, Disk, DiskWrite, ScanCallback, Tree},
@@ -61,19 +62,9 @@ pub(super) struct Database {
 }
 
 impl Database {
-    /// Opens the store in a directory, or creates one if the directory is missing or empty. Fails if the store is
-    /// damaged or has another format, and with `Stuck` if sled makes no progress for `timeout`. Blocks while it reads
-    /// the whole database.
+    /// Opens the database of the store in a directory. Fails if it is damaged, and with `Stuck` if sled makes no
+    /// progress for `timeout`. Blocks while it reads the whole database.
     pub(super) fn open(dir: &Path, timeout: Duration) -> Result<Self, StoreError> {
-        let beside = durable::beside(dir);
-        // An earlier process did not finish creating the store.
-        if beside.exists() {
-            fs::remove_dir_all(&beside).map_err(|cause| StoreError::io(&beside, cause))?;
-        }
-        if is_empty(dir)? {
-            make(dir, &beside, timeout)?;
-        }
-        check_format(dir)?;
         let path = dir.join(DATABASE_NAME);
         for name in ["db", "conf"] {
             if !path.join(name).is_file() {
@@ -128,9 +119,17 @@ fn is_empty(dir: &Path) -> Result<bool, StoreError> {
     }
 }
 
-/// Creates an empty store in the temporary directory `beside`, and renames that to `dir`. So a crash never leaves a
-/// half-created store in `dir`.
-fn make(dir: &Path, beside: &Path, timeout: Duration) -> Result<(), StoreError> {
+/// If `dir` is missing or empty, creates an empty store for the key `key` beside it, and renames that to `dir`. So a
+/// crash never leaves a half-created store in `dir`.
+pub(super) fn create_if_missing(dir: &Path, key: Option<KeyId>, timeout: Duration) -> Result<(), StoreError> {
+    let beside = &durable::beside(dir);
+    // An earlier process did not finish creating the store.
+    if beside.exists() {
+        fs::remove_dir_all(beside).map_err(|cause| StoreError::io(beside, cause))?;
+    }
+    if !is_empty(dir)? {
+        return Ok(());
+    }
     let path = beside.join(DATABASE_NAME);
     for part in [&path, &beside.join(SNAPSHOTS_NAME)] {
         fs::create_dir_all(part).map_err(|cause| StoreError::io(part, cause))?;
@@ -138,7 +137,7 @@ fn make(dir: &Path, beside: &Path, timeout: Duration) -> Result<(), StoreError> 
     drop(open_sled(dir, &path, timeout)?);
     sync_all(beside, &path)?;
     witness(beside, &[])?;
-    write_format(beside)?;
+    write_format(beside, key)?;
     durable::move_to(beside, dir).map_err(|cause| StoreError::io(dir, cause))
 }
 
@@ -156,35 +155,30 @@ fn remove_unfinished(path: &Path) -> Result<(), StoreError> {
 
 /// Syncs the files and directories that sled does not sync itself.
 fn sync_all(dir: &Path, path: &Path) -> Result<(), StoreError> {
-    for entry in fs::read_dir(path).map_err(|cause| StoreError::io(path, cause))? {
-        let entry = entry.map_err(|cause| StoreError::io(path, cause))?.path();
-        files::sync(&entry)?;
-    }
-    files::sync(path)?;
+    files::sync_tree(path)?;
     files::sync(dir)
 }
 
-/// Fails if the store's file `format` is missing or damaged, or names a format that this release cannot read.
-fn check_format(dir: &Path) -> Result<(), StoreError> {
-    let path = dir.join(FORMAT_NAME);
-    let Some(bytes) = files::read(&path)? else {
-        return Err(StoreError::damaged(dir, format!("the file {FORMAT_NAME} is missing")));
-    };
-    match bytes.split_first() {
-        Some((format, crc)) if crc == crc32fast::hash(&[*format]).to_be_bytes() => match *format {
-            FORMAT => Ok(()),
-            other => Err(StoreError::format(dir, other)),
-        },
-        _ => Err(StoreError::damaged(dir, format!("the file {FORMAT_NAME} is not as it was written"))),
+/// Reads the store's file `format`, and returns the id of its key if it is encrypted. Fails if the file is missing or
+/// damaged, or names a format that this release cannot read.
+pub(super) fn read_format(dir: &Path) -> Result<Option<KeyId>, StoreError> {
+    let damaged = |how| StoreError::damaged(dir, format!("the file {FORMAT_NAME} is {how}"));
+    let bytes = files::read(&dir.join(FORMAT_NAME))?.ok_or_else(|| damaged("missing"))?;
+    let intact = bytes.split_last_chunk().filter(|(content, crc)| crc32fast::hash(content).to_be_bytes() == **crc);
+    match intact.and_then(|(content, _)| content.split_first()) {
+        Some((&FORMAT, [])) => Ok(None),
+        Some((&FORMAT, id)) => Ok(Some(KeyId(id.try_into().map_err(|_| damaged("too long"))?))),
+        Some((other, _)) => Err(StoreError::format(dir, *other)),
+        None => Err(damaged("not as it was written")),
     }
 }
 
-/// Atomically writes the file `format` with the store's format number and a checksum, which each later start checks.
-fn write_format(dir: &Path) -> Result<(), StoreError> {
-    files::replace(dir, FORMAT_NAME, |file| {
-        let crc = crc32fast::hash(&[FORMAT]).to_be_bytes();
-        io::Write::write_all(file, &[&[FORMAT], &crc[..]].concat())
-    })
+/// Atomically writes the file `format`: the store's format number, the id of its key if it has one, and a checksum.
+fn write_format(dir: &Path, key: Option<KeyId>) -> Result<(), StoreError> {
+    let mut content = vec![FORMAT];
+    content.extend(key.into_iter().flat_map(|id| id.0));
+    content.extend(crc32fast::hash(&content).to_be_bytes());
+    files::replace(dir, FORMAT_NAME, |file| io::Write::write_all(file, &content))
 }
 
 /// Atomically replaces the witness file, which later reveals whether the database has lost data.

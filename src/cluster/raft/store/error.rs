@@ -11,7 +11,7 @@ use std::{
 
 use thiserror::Error;
 
-use crate::raft::store::record::FORMAT;
+use crate::{encryption::MissingKey, raft::store::record::FORMAT};
 
 /// What an operator can do about a damaged file. A node cannot know whether another copy of its data exists.
 pub(crate) const DAMAGE_ADVICE: &str = "Keep the data directory: it may be the only copy. Stop this node. If the other members have a \
@@ -59,6 +59,9 @@ pub enum StoreError {
         /// The format that it has.
         format: u8,
     },
+    /// The data is encrypted with a key that is not at hand.
+    #[error(transparent)]
+    MissingKey(#[from] MissingKey),
     /// A write failed before. Since then it is not certain what the disk contains.
     #[error("the store of the raft group failed earlier and takes nothing until the node is restarted: {0}")]
     Broken(Arc<str>),

@@ -22,6 +22,17 @@ pub(super) fn sync(path: &Path) -> Result<(), StoreError> {
     roster_platform::files::sync(path).map_err(|cause| StoreError::io(path, cause))
 }
 
+/// Syncs a file, or a directory with everything in it.
+pub(super) fn sync_tree(path: &Path) -> Result<(), StoreError> {
+    let failed = |cause| StoreError::io(path, cause);
+    if path.is_dir() {
+        for entry in path.read_dir().map_err(failed)? {
+            sync_tree(&entry.map_err(failed)?.path())?;
+        }
+    }
+    sync(path)
+}
+
 /// The content of a file. None if it does not exist.
 pub(super) fn read(path: &Path) -> Result<Option<Vec<u8>>, StoreError> {
     durable::read(path).map_err(|cause| StoreError::io(path, cause))

@@ -8,8 +8,9 @@ use std::{
 use roster_platform::files::{disk_space, sync};
 use roster_runtime::durable;
 
+use crate::encryption::KeyRing;
 use crate::raft::store::{
-    Store, StoreError,
+    Store, StoreError, rewrite,
     salvage::{DATABASE_FILE, UNOPENED_COPY},
 };
 
@@ -23,29 +24,50 @@ pub(crate) trait Medium: Send + Sync {
 }
 
 /// A store in a directory.
-pub(crate) struct OnDisk(pub(crate) PathBuf);
+pub(crate) struct OnDisk {
+    pub(crate) dir: PathBuf,
+    pub(crate) keys: KeyRing,
+}
 
-impl Medium for OnDisk {
-    /// Opens or creates the store. First copies sled's file if the disk has room, because sled overwrites data behind a
-    /// damaged place. If opening fails, the copy stays for `roster cluster recover`; otherwise it is deleted.
-    fn open(&self) -> Result<Store, StoreError> {
+impl OnDisk {
+    /// Opens or creates the store, and leaves it its key. First copies sled's file if the disk has room, because sled
+    /// overwrites data behind a damaged place. If opening fails, the copy stays for `roster cluster recover`; otherwise
+    /// it is deleted.
+    pub(crate) fn open_as_it_is(&self) -> Result<Store, StoreError> {
+        if let Ok(Some(id)) = rewrite::stored_key(&self.dir) {
+            self.keys.find(id, &self.dir)?;
+        }
+        rewrite::finish(&self.dir)?;
         // sled overwrites what follows a damaged place while it opens its file. So `salvage.rs` needs a copy from
         // before.
-        let copy = self.0.join(UNOPENED_COPY);
+        let copy = self.dir.join(UNOPENED_COPY);
         if !copy.exists()
-            && let Err(error) = copy_if_room(&self.0.join(DATABASE_FILE), &copy)
+            && let Err(error) = copy_if_room(&self.dir.join(DATABASE_FILE), &copy)
             && error.kind() != io::ErrorKind::NotFound
         {
             tracing::warn!(%error, "opening the database without a copy of it");
         }
-        let opened = Store::open(&self.0);
+        let opened = Store::open(&self.dir, &self.keys);
         // There may be no copy.
         let _ = if opened.is_ok() { fs::remove_file(&copy) } else { sync(&copy) };
         opened
     }
+}
+
+impl Medium for OnDisk {
+    /// Opens or creates the store. If it lacks the primary key, first rewrites it with that key.
+    fn open(&self) -> Result<Store, StoreError> {
+        let store = self.open_as_it_is()?;
+        let stored = rewrite::stored_key(&self.dir)?;
+        let Some(key) = self.keys.primary_id().filter(|primary| Some(*primary) != stored) else { return Ok(store) };
+        tracing::info!(%key, "encrypting the store with a new key");
+        rewrite::rewrite(store, &self.dir, &self.keys)?;
+        tracing::info!(%key, "the store is encrypted with the new key, and the old one is deleted");
+        self.open_as_it_is()
+    }
 
     fn clear(&self) -> Result<(), StoreError> {
-        fs::remove_dir_all(&self.0).map_err(|cause| StoreError::io(&self.0, cause))
+        fs::remove_dir_all(&self.dir).map_err(|cause| StoreError::io(&self.dir, cause))
     }
 }
 

@@ -7,7 +7,7 @@
 //! - A store that lost data is never taken for a new one. Opening it fails with an error that says what to do.
 //!
 //! The directory contains:
-//! - `format`: the version of the store.
+//! - `format`: the version of the store, and the id of its key if it is encrypted. All of a store has one key.
 //! - `db/`: the database, with the log, the vote and the newest changes of the applied state.
 //! - `db-unopened`: a copy of the database's file while the store opens. It stays if the store is damaged.
 //! - `snapshots/`: the whole applied state at some log entry.
@@ -18,6 +18,9 @@ mod applied;
 mod damage_test;
 mod database;
 mod disk;
+mod encrypted_disk;
+#[cfg(test)]
+mod encryption_test;
 mod error;
 mod files;
 mod flush;
@@ -28,6 +31,7 @@ mod medium;
 #[cfg(test)]
 pub(crate) mod memory;
 mod record;
+mod rewrite;
 mod runs;
 #[cfg(test)]
 mod runs_test;
@@ -45,6 +49,7 @@ pub(super) use self::{
     applied::AppliedStore,
     error::DAMAGE_ADVICE,
     medium::{Medium, OnDisk},
+    rewrite::{stored_copies, stored_key},
     salvage::salvage,
     snapshot_file::read as decode_snapshot,
 };
@@ -52,15 +57,21 @@ pub use self::{
     error::StoreError,
     log::LogStore,
     snapshot_file::write as encode_snapshot,
-    snapshots::{IncomingSnapshot, SnapshotData, Snapshots, read_snapshot},
+    snapshots::{IncomingSnapshot, SnapshotData, Snapshots, read_snapshot, snapshot_key},
 };
 pub use crate::raft::{
     applied::{AppliedState, SharedAppliedState},
     state_machine::{ChangeListener, StateMachine},
 };
-use crate::raft::{
-    applied::{DecodedEntry, Effects},
-    store::disk::{Disk, Tree},
+use crate::{
+    encryption::{EncryptionKey, KeyRing},
+    raft::{
+        applied::{DecodedEntry, Effects},
+        store::{
+            disk::{Disk, Tree},
+            encrypted_disk::EncryptedDisk,
+        },
+    },
 };
 
 /// An open store. To open it again, first drop this, the log and the state machine.
@@ -73,16 +84,22 @@ pub struct Store {
 }
 
 impl Store {
-    /// Opens the store in a directory, or creates one if the directory is missing or empty. Blocks while it reads all
-    /// data, which may take a second.
-    pub fn open(dir: &Path) -> Result<Self, StoreError> {
-        Self::open_within(dir, database::OPEN_TIMEOUT)
+    /// Opens the store in a directory, with the one of `keys` that it names, if any. If the directory is missing or
+    /// empty, creates a store with the primary key. Blocks while it reads all data, which may take a second.
+    pub fn open(dir: &Path, keys: &KeyRing) -> Result<Self, StoreError> {
+        Self::open_within(dir, keys, database::OPEN_TIMEOUT)
     }
 
     /// Like [`Store::open`], but gives up if the database makes no progress for `timeout`.
-    fn open_within(dir: &Path, timeout: Duration) -> Result<Self, StoreError> {
-        let disk = database::Database::open(dir, timeout)?;
-        Self::on(Arc::new(disk), &dir.join(database::SNAPSHOTS_NAME)).map_err(|error| match error {
+    fn open_within(dir: &Path, keys: &KeyRing, timeout: Duration) -> Result<Self, StoreError> {
+        database::create_if_missing(dir, keys.primary_id(), timeout)?;
+        let key = database::read_format(dir)?.map(|id| keys.find(id, dir)).transpose()?.cloned();
+        let database = database::Database::open(dir, timeout)?;
+        let disk: Arc<dyn Disk> = match key.clone() {
+            Some(key) => Arc::new(EncryptedDisk { inner: database, key }),
+            None => Arc::new(database),
+        };
+        Self::on(disk, &dir.join(database::SNAPSHOTS_NAME), key).map_err(|error| match error {
             // A damaged snapshot in the node's own store means that the store is damaged.
             StoreError::Snapshot { from, what } => StoreError::damaged(dir, format!("the snapshot {from}: {what}")),
             error => error,
@@ -92,14 +109,14 @@ impl Store {
     /// A store in memory. Only its snapshots are in a directory.
     #[cfg(test)]
     pub(crate) fn in_memory(disk: &memory::MemoryDisk, snapshots: &Path) -> Result<Self, StoreError> {
-        Self::on(Arc::new(disk.clone()), snapshots)
+        Self::on(Arc::new(disk.clone()), snapshots, None)
     }
 
     /// Loads the store from an open disk: checks the log, and rebuilds the applied state from the newest snapshot, the
     /// stored changes and the committed entries.
-    fn on(disk: Arc<dyn Disk>, snapshots: &Path) -> Result<Self, StoreError> {
+    fn on(disk: Arc<dyn Disk>, snapshots: &Path, key: Option<EncryptionKey>) -> Result<Self, StoreError> {
         let (meta, sizes) = log_meta::load(&*disk)?;
-        let (snapshots, mut state) = Snapshots::open(snapshots)?;
+        let (snapshots, mut state) = Snapshots::open(snapshots, key)?;
         let applied = AppliedStore::new(disk.clone());
         applied.load(&mut state)?;
         log_meta::check_witness(&*disk, &meta, state.meta.last_log_id)?;

@@ -16,16 +16,19 @@ use prost::{Message, decode_length_delimiter};
 use roster_platform::files::FileCursor;
 use roster_wire::proto::raft as proto;
 
+use crate::encryption::{KeyRing, VALUE_MAGIC};
 use crate::raft::{
     applied::{AppliedState, DecodedEntry, Effects},
     checkpoint::exclude_each_other,
     codec::decode_entry,
     store::{
         database::{self, SNAPSHOTS_NAME},
+        encrypted_disk::log_value,
         log_meta::Witness,
         read_snapshot,
         record::{FORMAT, checksum, part_key},
-        snapshots,
+        rewrite::stored_key,
+        snapshot_key, snapshots,
     },
     types::Entry,
 };
@@ -61,16 +64,11 @@ impl SalvagedState {
 }
 
 /// Rebuilds the state of the damaged store in `dir` from its newest intact snapshot and all intact later log entries,
-/// and lists the lost entries. Changes no file. Fails if a database file cannot be opened, or an entry is from a newer
-/// release.
-pub(crate) fn salvage(dir: &Path) -> io::Result<SalvagedState> {
-    let folder = dir.join(SNAPSHOTS_NAME);
-    let names = snapshots::names(&folder).unwrap_or_default();
-    let (state, meta) = names.iter().rev().find_map(|name| read_snapshot(&folder.join(name)).ok()).unwrap_or_default();
+/// and lists the lost entries. Changes no file. Fails if a database file cannot be opened, if `keys` lacks the key of
+/// the store, or if an entry is from a newer release.
+pub(crate) fn salvage(dir: &Path, keys: &KeyRing) -> io::Result<SalvagedState> {
     let witness = database::witnessed(dir).and_then(|bytes| Witness::decode(dir, &bytes)).ok();
     let end = witness.and_then(|witness| witness.last);
-    let mut saved =
-        SalvagedState { applied: AppliedState { state, meta }, lost: Vec::new(), is_end_known: witness.is_some() };
 
     let blobs = fs::read_dir(dir.join("db/blobs")).into_iter().flatten().flatten().map(|blob| blob.path());
     let mut bytes = Vec::new();
@@ -78,8 +76,33 @@ pub(crate) fn salvage(dir: &Path) -> io::Result<SalvagedState> {
     {
         append_readable(&file, &mut bytes)?;
     }
+    let encrypted = || candidates(&bytes, &VALUE_MAGIC);
+    let decrypted: Vec<_> =
+        encrypted().filter_map(|value| keys.keys().find_map(|key| key.decrypt_value(value))).collect();
+    let folder = dir.join(SNAPSHOTS_NAME);
+    let files: Vec<_> = snapshots::names(&folder).unwrap_or_default().iter().map(|name| folder.join(name)).collect();
+    // Each file that names the key may be the damaged one. Without these checks, all data would seem to be lost.
+    let of_snapshots = files.iter().filter_map(|file| snapshot_key(file).ok()?);
+    let named: Vec<_> = stored_key(dir).ok().flatten().into_iter().chain(of_snapshots).collect();
+    if decrypted.is_empty() && named.iter().all(|id| keys.find(*id, dir).is_err()) {
+        named.iter().try_for_each(|id| keys.find(*id, dir).map(drop)).map_err(io::Error::other)?;
+    }
+    // In an encrypted store, only what a key authenticates counts.
+    let is_encrypted = !named.is_empty() || !decrypted.is_empty();
+    let key_bytes = log_key(0, 0).len();
+    let mut entries = if is_encrypted {
+        find_entries(decrypted.iter().filter_map(|value| log_value(value, key_bytes)))
+    } else {
+        find_entries(candidates(&bytes, &[FORMAT]))
+    };
+    if !is_encrypted && entries.is_empty() && encrypted().next().is_some() {
+        return Err(io::Error::other("it is encrypted. Name the file that has its key with --encryption-key-file"));
+    }
+    let mut usable = files.iter().rev().filter(|file| snapshot_key(file).is_ok_and(|id| id.is_some() == is_encrypted));
+    let (state, meta) = usable.find_map(|file| read_snapshot(file, keys).ok()).unwrap_or_default();
+    let mut saved =
+        SalvagedState { applied: AppliedState { state, meta }, lost: Vec::new(), is_end_known: witness.is_some() };
     // The file may still have entries that were truncated. At each index, the entry of the latest leader counts.
-    let mut entries = find_entries(&bytes);
     entries.retain(|entry| end.is_none_or(|end| !exclude_each_other(end, entry.log_id)));
     entries.sort_by_key(|entry| (entry.log_id.index, std::cmp::Reverse(entry.log_id)));
     for entry in entries {
@@ -161,26 +184,26 @@ fn expected_residue(key: &[u8], length: usize) -> u32 {
     checksum(key, &any) ^ checksum(&log_key(0, 0), &any)
 }
 
-/// Finds all byte ranges in sled's file that may be parts of records. Each begins with the format byte, and sled 0.34
-/// writes its length before it, in one, two or three bytes.
-fn candidates(file: &[u8]) -> impl Iterator<Item = PartCandidate<'_>> {
-    (3..file.len()).filter(|at| file[*at] == FORMAT).flat_map(move |at| {
+/// Finds all byte ranges in sled's file that may be values and begin with `start`. sled 0.34 writes the length before a
+/// value, in one, two or three bytes.
+fn candidates<'a>(file: &'a [u8], start: &'a [u8]) -> impl Iterator<Item = &'a [u8]> {
+    (3..file.len()).filter(|at| file[*at..].starts_with(start)).flat_map(move |at| {
         let [first, second, third] = [3, 2, 1].map(|back| usize::from(file[at - back]));
         let lengths = [
             (third <= 240).then_some(third),
             (241..=248).contains(&second).then(|| 240 + 256 * (second - 241) + third),
             (first == 249).then_some(2_288 + 256 * second + third),
         ];
-        lengths.into_iter().filter_map(move |length| PartCandidate::parse(file.get(at..at + length?)?))
+        lengths.into_iter().filter_map(move |length| file.get(at..at + length?))
     })
 }
 
-/// All intact log entries in the bytes of sled's files, in any order and with duplicates.
-fn find_entries(file: &[u8]) -> Vec<Entry> {
+/// All intact log entries in what may be values of sled's files, in any order and with duplicates.
+fn find_entries<'a>(values: impl Iterator<Item = &'a [u8]>) -> Vec<Entry> {
     // sled moves values within its file, so most are there several times.
     let mut firsts = BTreeSet::new();
     let mut later_parts = BTreeMap::<_, BTreeSet<&[u8]>>::new();
-    for part in candidates(file) {
+    for part in values.filter_map(PartCandidate::parse) {
         match part.as_first() {
             Some((index, length)) => firsts.insert((index, length, part.parts, part.content())),
             None => later_parts

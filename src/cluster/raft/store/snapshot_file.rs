@@ -58,7 +58,6 @@ pub fn write(out: &mut impl Write, state: &State, meta: &SnapshotMeta) -> io::Re
 pub(crate) fn read(from: &str, input: impl Read, size: u64) -> Result<(State, SnapshotMeta), StoreError> {
     let refused = |what: String| StoreError::Snapshot { from: from.to_owned(), what };
     let Some(left) = size.checked_sub(4) else { return Err(refused("it is cut off".into())) };
-    let input = io::BufReader::with_capacity(1 << 16, input);
     let mut input = FrameReader { input, crc: crc32fast::Hasher::new(), left };
     let format = input.byte().map_err(refused)?;
     if format != FORMAT {

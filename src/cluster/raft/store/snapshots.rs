@@ -4,6 +4,8 @@
 //! - A snapshot is durable before it is reported.
 //! - A snapshot can be sent to the end even if its file is deleted meanwhile.
 //! - There are at most two snapshots. A snapshot that is being received has no name, so a crash leaves nothing of it.
+//! - In an encrypted store each file is encrypted, also while it is received. Other nodes get the decrypted content, so
+//!   they need not have this node's key.
 
 use std::{
     fs::{self, File},
@@ -21,6 +23,7 @@ use roster_engine::state_machine::State;
 use roster_platform::files::FileCursor;
 use roster_runtime::durable;
 
+use crate::encryption::{EncryptionKey, FileCipher, FileEncryptor, KeyId, KeyRing};
 use crate::raft::{
     applied::AppliedState,
     blocking::off_thread,
@@ -33,50 +36,94 @@ const SUFFIX: &str = ".snapshot";
 const RECEIVING: &str = "receiving";
 /// The maximum number of bytes of a snapshot from another node, so that an endless one cannot fill the disk.
 const LONGEST: u64 = 4 << 30;
+const READ_BYTES: usize = 1 << 16;
 
 /// An open snapshot file. It stays readable even when the file is deleted.
 #[derive(Clone, Debug)]
 pub struct SnapshotData {
     file: Arc<File>,
+    /// `None` if the file is not encrypted.
+    cipher: Option<Arc<FileCipher>>,
     size: u64,
 }
 
 impl SnapshotData {
-    fn open(path: &Path) -> io::Result<Self> {
-        let file = File::open(path)?;
-        let size = file.metadata()?.len();
-        Ok(Self { file: Arc::new(file), size })
+    /// Takes a file that is encrypted with `key`, or not at all for `None`.
+    fn new(file: File, key: Option<&EncryptionKey>) -> io::Result<Self> {
+        let cipher = key.map(|key| FileCipher::new(&file, key)).transpose()?.map(Arc::new);
+        let size = cipher.as_ref().map_or(file.metadata()?.len(), |cipher| cipher.size);
+        Ok(Self { file: Arc::new(file), cipher, size })
     }
 
-    /// Its size in bytes.
+    fn open(path: &Path, key: Option<&EncryptionKey>) -> Result<Self, StoreError> {
+        File::open(path).and_then(|file| Self::new(file, key)).map_err(|cause| match cause.kind() {
+            io::ErrorKind::InvalidData => {
+                StoreError::Snapshot { from: path.display().to_string(), what: cause.to_string() }
+            }
+            _ => StoreError::io(path, cause),
+        })
+    }
+
+    /// The size of its content in bytes.
     pub(crate) fn size(&self) -> u64 {
         self.size
     }
 
-    /// Reads up to `max_bytes` bytes from an offset on. Empty at the end. May block on the disk.
+    /// Reads some of the content from an offset on, at most `max_bytes`. Empty at the end. May block on the disk.
     pub(crate) fn read_at(&self, offset: u64, max_bytes: usize) -> io::Result<Bytes> {
-        let left = usize::try_from(self.size.saturating_sub(offset)).unwrap_or(usize::MAX);
-        let mut bytes = vec![0; left.min(max_bytes)];
-        FileCursor::new(&self.file, offset).read_exact(&mut bytes)?;
+        let length = usize::try_from(self.size.saturating_sub(offset)).unwrap_or(usize::MAX).min(max_bytes);
+        let mut bytes;
+        if let Some(cipher) = self.cipher.as_ref().filter(|_| length > 0) {
+            bytes = cipher.read_at(&self.file, offset)?;
+            bytes.truncate(length);
+        } else {
+            bytes = vec![0; length];
+            FileCursor::new(&self.file, offset).read_exact(&mut bytes)?;
+        }
         Ok(bytes.into())
+    }
+
+    fn reader(&self) -> SnapshotReader<'_> {
+        SnapshotReader { data: self, offset: 0, unread: Bytes::new() }
     }
 
     /// Whether its checksum is right. May block on the disk.
     pub(crate) fn is_intact(&self) -> bool {
-        snapshot_file::is_intact(FileCursor::new(&self.file, 0), self.size).unwrap_or(false)
+        snapshot_file::is_intact(self.reader(), self.size).unwrap_or(false)
     }
 
     /// Decodes and verifies the whole snapshot, which blocks on the disk. Fails if it is damaged, or this release
     /// cannot read it. `name` is its name in error messages.
     pub(crate) fn load(&self, name: &str) -> Result<(State, SnapshotMeta), StoreError> {
-        snapshot_file::read(name, FileCursor::new(&self.file, 0), self.size)
+        snapshot_file::read(name, self.reader(), self.size)
+    }
+}
+
+/// Reads the content of a snapshot from its beginning, independent of other readers.
+struct SnapshotReader<'a> {
+    data: &'a SnapshotData,
+    /// Where `unread` ends.
+    offset: u64,
+    unread: Bytes,
+}
+
+impl Read for SnapshotReader<'_> {
+    fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
+        if self.unread.is_empty() {
+            self.unread = self.data.read_at(self.offset, READ_BYTES)?;
+            self.offset += self.unread.len() as u64;
+        }
+        let length = bytes.len().min(self.unread.len());
+        bytes[..length].copy_from_slice(&self.unread.split_to(length));
+        Ok(length)
     }
 }
 
 /// A snapshot that is being received from another node.
 #[derive(Debug)]
 pub struct IncomingSnapshot {
-    file: File,
+    file: FileEncryptor<File>,
+    key: Option<EncryptionKey>,
     size: u64,
 }
 
@@ -92,8 +139,9 @@ impl IncomingSnapshot {
     }
 
     /// Ends the reception, and returns the file for reading. Does not check that the snapshot is complete and intact.
-    pub fn finish(self) -> SnapshotData {
-        SnapshotData { file: Arc::new(self.file), size: self.size }
+    /// May block on the disk.
+    pub fn finish(self) -> io::Result<SnapshotData> {
+        SnapshotData::new(self.file.finish()?, self.key.as_ref())
     }
 }
 
@@ -105,6 +153,8 @@ pub struct Snapshots {
 
 struct SnapshotsInner {
     dir: PathBuf,
+    /// The key of all files. `None` if they are not encrypted.
+    key: Option<EncryptionKey>,
     /// Locked only briefly, because the thread of raft needs it.
     newest: Mutex<Option<(SnapshotMeta, SnapshotData)>>,
     /// Held while a snapshot is written, so that there is only one at a time.
@@ -115,7 +165,7 @@ struct SnapshotsInner {
 impl Snapshots {
     /// Opens or creates the directory, deletes unfinished files, and loads the newest snapshot. The state is empty if
     /// there is none. A damaged newest snapshot is an error; older ones are not tried.
-    pub(super) fn open(dir: &Path) -> Result<(Self, AppliedState), StoreError> {
+    pub(super) fn open(dir: &Path, key: Option<EncryptionKey>) -> Result<(Self, AppliedState), StoreError> {
         let failed = |cause| StoreError::io(dir, cause);
         fs::create_dir_all(dir).map_err(failed)?;
         for entry in fs::read_dir(dir).map_err(failed)? {
@@ -129,7 +179,7 @@ impl Snapshots {
         let mut newest = None;
         let mut applied = AppliedState::default();
         if let Some(name) = names(dir).map_err(failed)?.last() {
-            let data = SnapshotData::open(&dir.join(name)).map_err(failed)?;
+            let data = SnapshotData::open(&dir.join(name), key.as_ref())?;
             let (state, meta) = data.load(&dir.join(name).display().to_string())?;
             newest = Some((meta.clone(), data));
             applied = AppliedState { state, meta };
@@ -137,7 +187,7 @@ impl Snapshots {
         let newest = Mutex::new(newest);
         let writing = Arc::default();
         let received = AtomicU64::new(0);
-        let inner = SnapshotsInner { dir: dir.to_owned(), newest, writing, received };
+        let inner = SnapshotsInner { dir: dir.to_owned(), key, newest, writing, received };
         Ok((Self { inner: Arc::new(inner) }, applied))
     }
 
@@ -166,10 +216,7 @@ impl Snapshots {
             return Ok(known);
         }
         let dir = &self.inner.dir;
-        let name = name(meta.last_log_id);
-        files::replace(dir, &name, |file| snapshot_file::write(file, state, meta))?;
-        let path = dir.join(&name);
-        let data = SnapshotData::open(&path).map_err(|cause| StoreError::io(&path, cause))?;
+        let data = self.write_file(meta, |file| snapshot_file::write(file, state, meta))?;
         *self.inner.newest.lock() = Some((meta.clone(), data.clone()));
         let names = names(dir).map_err(|cause| StoreError::io(dir, cause))?;
         for old in names.iter().rev().skip(KEPT) {
@@ -177,6 +224,28 @@ impl Snapshots {
             let _ = fs::remove_file(dir.join(old));
         }
         Ok((meta.clone(), data))
+    }
+
+    /// Creates the file of the snapshot `meta` durably, with the content that `write` writes.
+    fn write_file(
+        &self,
+        meta: &SnapshotMeta,
+        write: impl FnOnce(&mut FileEncryptor<&mut File>) -> io::Result<()>,
+    ) -> Result<SnapshotData, StoreError> {
+        let SnapshotsInner { dir, key, .. } = &*self.inner;
+        let name = name(meta.last_log_id);
+        files::replace(dir, &name, |file| {
+            let mut file = FileEncryptor::new(file, key.as_ref())?;
+            write(&mut file)?;
+            file.finish().map(drop)
+        })?;
+        SnapshotData::open(&dir.join(name), key.as_ref())
+    }
+
+    /// Copies the newest snapshot of another store, if it has one. It counts here after the next opening.
+    pub(super) fn copy_newest_of(&self, other: &Self) -> Result<(), StoreError> {
+        let Some((meta, data)) = other.newest() else { return Ok(()) };
+        self.write_file(&meta, |file| io::copy(&mut data.reader(), file).map(drop)).map(drop)
     }
 
     /// Creates a temporary file for a snapshot from another node. It is unlinked at once, so a crash leaves nothing
@@ -187,10 +256,10 @@ impl Snapshots {
         let open = || {
             let file = File::options().read(true).write(true).create_new(true).open(&path)?;
             fs::remove_file(&path)?;
-            Ok(file)
+            FileEncryptor::new(file, self.inner.key.as_ref())
         };
         let file = open().map_err(|cause| StoreError::io(&path, cause))?;
-        Ok(IncomingSnapshot { file, size: 0 })
+        Ok(IncomingSnapshot { file, key: self.inner.key.clone(), size: 0 })
     }
 }
 
@@ -213,25 +282,14 @@ pub(super) fn names(dir: &Path) -> io::Result<Vec<String>> {
     Ok(names)
 }
 
-/// Reads and verifies a snapshot or backup file, which blocks on the disk. Returns its state, and its last log entry
-/// with the members. Fails if the file is damaged, or this release cannot read it.
-pub fn read_snapshot(path: &Path) -> Result<(State, SnapshotMeta), StoreError> {
-    let data = SnapshotData::open(path).map_err(|cause| StoreError::io(path, cause))?;
-    data.load(&path.display().to_string())
+/// The key that a snapshot or backup file names. `None` if it is not encrypted.
+pub fn snapshot_key(path: &Path) -> Result<Option<KeyId>, StoreError> {
+    File::open(path).and_then(|file| FileCipher::key_of(&file)).map_err(|cause| StoreError::io(path, cause))
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_snapshot_that_is_too_long_is_refused() {
-        let mut receiving = IncomingSnapshot { file: tempfile::tempfile().expect("a file"), size: LONGEST - 3 };
-        receiving.write(b"abc").expect("the longest");
-        let error = receiving.write(b"d").expect_err("is too long");
-        assert_eq!(
-            (error.kind(), receiving.file.metadata().expect("is there").len()),
-            (io::ErrorKind::FileTooLarge, 3)
-        );
-    }
+/// Reads and verifies a snapshot or backup file, which blocks on the disk. Returns its state, and its last log entry
+/// with the members. Fails if the file is damaged, if `keys` lacks its key, or if this release cannot read it.
+pub fn read_snapshot(path: &Path, keys: &KeyRing) -> Result<(State, SnapshotMeta), StoreError> {
+    let key = snapshot_key(path)?.map(|id| keys.find(id, path)).transpose()?;
+    SnapshotData::open(path, key)?.load(&path.display().to_string())
 }

@@ -87,7 +87,7 @@ fn in_memory() -> (TempDir, MemoryDisk, Store) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_database_passes_the_suite_of_openraft() {
-    let builder = Builder(|dir| Store::open(&dir.join("raft")));
+    let builder = Builder(|dir| Store::open(&dir.join("raft"), &KeyRing::default()));
     DeterministicRng::<TokioRuntime>::scope(1, Suite::test_all(builder)).await.expect("passes");
 }
 
@@ -108,7 +108,7 @@ async fn values_of_any_length_can_be_stored_and_replaced() {
     let lengths = [0, 4_086, 4_087, 4_088, 60_000, 9_000, 1, 8_174];
     let mut hash = 0;
     for (index, length) in (0..).zip(lengths) {
-        let store = Store::open(&path).expect("opens");
+        let store = Store::open(&path, &KeyRing::default()).expect("opens");
         assert_eq!(store.shared().current().state.hash(), hash);
         let (mut log, mut machine) = (store.log(), machine(&store));
         let all = log.try_get_log_entries(0..).await.expect("reads");
@@ -126,7 +126,7 @@ async fn values_of_any_length_can_be_stored_and_replaced() {
 async fn readers_see_no_gap_while_the_log_is_purged() {
     let dir = tempfile::tempdir().expect("a directory");
     let path = dir.path().join("raft");
-    let store = Store::open(&path).expect("opens");
+    let store = Store::open(&path, &KeyRing::default()).expect("opens");
     let mut log = store.log();
     for first in (0..6_000).step_by(500) {
         append(&mut log, entries(1, first..first + 500)).await;
@@ -151,7 +151,7 @@ async fn readers_see_no_gap_while_the_log_is_purged() {
     assert_eq!(reads.await.expect("reads").last(), Some(&5_999));
     // The next start deletes what was not deleted yet.
     drop((log, machine, store));
-    let store = Store::open(&path).expect("opens");
+    let store = Store::open(&path, &KeyRing::default()).expect("opens");
     let found = store.log().try_get_log_entries(0..).await.expect("reads");
     assert_eq!((found.len(), found[0].log_id.index), (399, 5_601));
     assert!(store.disk.get(Tree::Log, &[0, 0, 0, 8, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]).expect("reads").is_none());
@@ -304,7 +304,7 @@ async fn a_received_snapshot_replaces_the_whole_state() {
     apply(&mut follower, vec![entry(1, 0, long(0, 10))]).await;
     let mut receiving = store.snapshots().receive().expect("begins");
     receiving.write(&sent.snapshot.read_at(0, usize::MAX).expect("reads")).expect("takes");
-    follower.install_snapshot(&sent.meta, receiving.finish()).await.expect("installs");
+    follower.install_snapshot(&sent.meta, receiving.finish().expect("is complete")).await.expect("installs");
     assert_eq!(shown.lock().0, 1 + 1 + 300, "one namespace comes and goes, then instances come");
     assert_ne!(shown.lock().1, thread::current().id(), "the thread of Raft stays free");
     let hash = store.shared().current().state.hash();

@@ -1,0 +1,62 @@
+//! Compares a node's key ring with the keys that its stored data has.
+
+use std::path::{Path, PathBuf};
+
+use roster_model::ClusterVersion;
+use thiserror::Error;
+
+use crate::{
+    encryption::{KeyId, KeyRing, MissingKey},
+    raft::{
+        quarantine,
+        store::{stored_copies, stored_key},
+        version,
+    },
+};
+
+/// Why a node must not start with a key ring.
+#[derive(Debug, Error)]
+pub enum KeyCheckError {
+    /// The ring lacks the key of the data.
+    #[error(transparent)]
+    MissingKey(#[from] MissingKey),
+    /// The cluster may still be rolled back to a release that cannot decrypt.
+    #[error(
+        "encryption needs cluster version {needed}, and the data has version {0}. Start this node without \
+         encryption_key_file, and finish the upgrade first (docs/guides/upgrade.md). Nothing was changed",
+        needed = ClusterVersion::ENCRYPTION
+    )]
+    NeedsUpgrade(ClusterVersion),
+}
+
+/// Checks before a start that `keys` can decrypt the Raft data in `dir`, and may encrypt it. Changes nothing. Missing
+/// or damaged data passes, because opening it gives the better error.
+pub fn check_keys(dir: &Path, keys: &KeyRing) -> Result<(), KeyCheckError> {
+    match (stored_key(&dir.join("store")), version::load(dir)) {
+        (Ok(Some(id)), _) => Ok(keys.find(id, dir).map(drop)?),
+        (Ok(None), Ok(version)) if keys.primary().is_some() && version < ClusterVersion::ENCRYPTION => {
+            Err(KeyCheckError::NeedsUpgrade(version))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// With which keys the data of a node is encrypted.
+#[derive(Clone, Debug, Default)]
+pub struct KeyUsage {
+    /// The primary key. `None` if encryption is off.
+    pub primary: Option<KeyId>,
+    /// The stores with another key or none, including those in quarantine.
+    pub old_data: Vec<(PathBuf, Option<KeyId>)>,
+}
+
+impl KeyUsage {
+    /// Looks at the Raft directory `dir`, and at the data that was set aside.
+    pub(super) fn of(dir: &Path, keys: &KeyRing) -> Self {
+        let set_aside = quarantine::directory(dir).read_dir().into_iter().flatten().flatten();
+        let dirs = [dir.to_owned()].into_iter().chain(set_aside.map(|entry| entry.path().join("raft")));
+        let primary = keys.primary_id();
+        let stores = dirs.flat_map(|dir| stored_copies(&dir.join("store")));
+        Self { primary, old_data: stores.filter(|(_, key)| *key != primary).collect() }
+    }
+}
