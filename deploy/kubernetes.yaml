@@ -205,6 +205,12 @@ spec:
               name: roster
               key: peer-previous-secret
               optional: true
+        - name: ROSTER_OIDC_CLIENT_SECRET
+          valueFrom:
+            secretKeyRef:
+              name: roster
+              key: oidc-client-secret
+              optional: true
         - name: ROSTER_ADMIN_PASSWORD
           valueFrom:
             secretKeyRef:

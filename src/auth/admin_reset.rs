@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use roster_engine::acl::{AccessTarget, OperationId};
+use roster_engine::acl::{AccessTarget, Account, OperationId};
 use roster_model::{ADMIN_ROLE, AccessOperation, Proposal, RoleMember, User};
 use roster_runtime::{DataDir, durable};
 
@@ -65,7 +65,7 @@ impl Authorizer {
         } else {
             AccessOperation::CreateUser(user)
         }];
-        if !rules.is_admin(&name) {
+        if !rules.is_admin(&Account::Local(name.clone())) {
             operations.push(AccessOperation::AddRole(RoleMember { role: ADMIN_ROLE.into(), user: name.clone() }));
         }
         for operation in operations {

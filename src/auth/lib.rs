@@ -9,12 +9,15 @@
 //!
 //! - `password.rs` and `token.rs`: password hashes and JWTs. `first_admin.rs` creates the first user, and
 //!   `admin_reset.rs` replaces a lost password.
+//! - `oidc/`: single sign-on, which gives external identities in place of users.
 //! - `revocation.rs` applies changed permissions to connected clients.
 //! - `audit.rs` records changes, and `refusals.rs` refused requests.
 
 mod admin_reset;
 pub mod audit;
 mod first_admin;
+mod jwt_crypto;
+pub mod oidc;
 mod password;
 mod permission_check;
 mod refusals;
@@ -38,10 +41,12 @@ pub use refusals::Refusal;
 use refusals::Refusals;
 use roster_cluster::raft::{Consensus, GroupError, PROPOSALS};
 use roster_engine::{
-    acl::{AccessRules, AccessTarget, OperationId, Session},
+    acl::{AccessRules, AccessTarget, Account, OperationId, Session},
     node::NodeError,
 };
-use roster_model::{AccessOperation, Proposal, User, limits};
+use roster_model::{
+    AccessOperation, ClusterVersion, Millis, Permission, Proposal, RegistryError, TokenId, TokenKeys, User, limits,
+};
 use roster_runtime::{KeyedLock, Party, Quota, Runtime};
 use thiserror::Error;
 use token::VerifiedTokens;
@@ -50,6 +55,7 @@ use tokio::sync::watch;
 
 use crate::{
     audit::{AuditEntry, AuditTrail},
+    oidc::{OidcError, OidcProvider},
     password::Passwords,
     permission_check::PrincipalKind,
     revocation::UdpSubscriptions,
@@ -92,9 +98,9 @@ impl FromStr for AuthMode {
 pub enum Credentials<'a> {
     /// Nothing.
     None,
-    /// A token from a login.
+    /// A token from a login, or one of the provider of single sign-on.
     Token(&'a str),
-    /// The name and the password of a user.
+    /// The name and the password of a user. The password may be a token of the provider; then the name does not count.
     #[expect(missing_docs, reason = "described above")]
     Password { user: &'a str, password: &'a str },
 }
@@ -108,6 +114,9 @@ pub enum AuthError {
     /// The token is invalid. The client must log in again.
     #[error(transparent)]
     Token(#[from] TokenError),
+    /// Single sign-on has failed.
+    #[error(transparent)]
+    Oidc(#[from] OidcError),
     /// The user has no permission.
     #[error("authorization failed! User '{0}' has no permission for this.")]
     Denied(CompactString),
@@ -129,6 +138,10 @@ pub struct IssuedToken {
     pub token: String,
     /// Whether the user may do everything.
     pub is_admin: bool,
+    /// The name of the user, or of the external identity.
+    pub user: CompactString,
+    /// For how many seconds the token is valid.
+    pub lifetime: u64,
 }
 
 /// How often refusals are written to the audit trail.
@@ -143,7 +156,8 @@ pub struct Authorizer {
     runtime: Arc<Runtime>,
     group: Arc<dyn Consensus>,
     passwords: Passwords,
-    tokens: VerifiedTokens,
+    tokens: VerifiedTokens<TokenKeys>,
+    oidc: Option<OidcProvider>,
     refusals: Refusals,
     /// Tells streams that users or permissions changed.
     changes: watch::Sender<()>,
@@ -166,7 +180,7 @@ impl Authorizer {
     /// Builds the operation that makes `key` the signing key for tokens. With `revoke`, the tokens of all earlier keys
     /// become invalid at once; otherwise they last until they expire.
     pub fn new_key(&self, key: Vec<u8>, revoke: bool) -> AccessOperation {
-        let now = self.runtime.clock().now().wall;
+        let now = self.now();
         AccessOperation::NewKey { key: key.into(), now, until: if revoke { now } else { now + LIFETIME * 1_000 } }
     }
 
@@ -190,12 +204,55 @@ impl Authorizer {
             group,
             passwords,
             tokens: VerifiedTokens::default(),
+            oidc: None,
             refusals: Refusals::default(),
             changes: watch::Sender::new(()),
             udp: UdpSubscriptions::default(),
             proposals: Quota::new(PROPOSALS),
             large_configs: KeyedLock::default(),
             audit: AuditTrail::new(data),
+        })
+    }
+
+    /// Also accepts the identities of this provider, if there is one.
+    pub fn with_single_sign_on(self, oidc: Option<OidcProvider>) -> Self {
+        Self { oidc, ..self }
+    }
+
+    /// The settings of single sign-on, if it is on.
+    pub fn single_sign_on(&self) -> Option<&oidc::OidcSettings> {
+        self.oidc.as_ref().map(|provider| &provider.settings)
+    }
+
+    /// Keeps the keys of the provider up to date. Returns at once without single sign-on, and otherwise never.
+    pub async fn follow_provider(&self) {
+        if let Some(provider) = &self.oidc {
+            provider.follow().await;
+        }
+    }
+
+    /// The wall clock time, in milliseconds since 1970.
+    fn now(&self) -> Millis {
+        self.runtime.clock().now().wall
+    }
+
+    /// Builds the operation that adds a permission. Its role must have a user, unless single sign-on gives that role.
+    pub fn add_permission(&self, permission: Permission) -> AccessOperation {
+        if self.single_sign_on().is_some_and(|oidc| oidc.roles.iter().any(|mapping| mapping.role == permission.role)) {
+            AccessOperation::AddExternalPermission(permission)
+        } else {
+            AccessOperation::AddPermission(permission)
+        }
+    }
+
+    /// Builds the operation that ends the token of a session. `None` if it has logged in with a password.
+    pub fn log_out(&self, session: &Session) -> Option<AccessOperation> {
+        let (token, _) = session.token?;
+        Some(match &session.user {
+            Account::Local(name) => AccessOperation::LogOut(name.clone(), token),
+            Account::External(identity) => {
+                AccessOperation::LogOutExternal { name: identity.name.clone(), token, now: self.now() }
+            }
         })
     }
 
@@ -227,24 +284,78 @@ impl Authorizer {
     pub async fn authenticate(self: &Arc<Self>, credentials: Credentials<'_>, address: IpAddr) -> Principal {
         match credentials {
             Credentials::Password { user, password } if self.mode != AuthMode::Off => {
-                let session = Box::pin(self.check_password(user, password, address)).await;
-                self.principal(address, || session)
+                let session = Box::pin(self.check_login(user, password, address)).await;
+                self.principal(address, || session.map(|(session, _)| session))
             }
-            other => self.authenticate_token(other, address),
+            other => {
+                let principal = self.authenticate_token(other, address);
+                let (Credentials::Token(token), true) = (other, principal.needs_keys()) else { return principal };
+                let session = Box::pin(self.check_provider_token(token)).await;
+                self.principal(address, || session.map(|(session, _)| session))
+            }
         }
     }
 
     /// Checks the token of a request from `address` without waiting, and returns its sender. A missing, invalid or
-    /// revoked token gives an anonymous principal, and so does a password. While authentication is off, every sender is
-    /// trusted.
+    /// revoked token gives an anonymous principal, and so do a password and a token with a new key of the provider.
+    /// While authentication is off, every sender is trusted.
     pub fn authenticate_token(self: &Arc<Self>, credentials: Credentials<'_>, address: IpAddr) -> Principal {
         self.principal(address, || {
             let Credentials::Token(token) = credentials else { return Err(AuthError::NoLogin) };
             let rules = self.rules();
-            let keys = rules.keys().ok_or(TokenError::Invalid)?;
-            let session = self.tokens.verify(keys, token, self.runtime.clock().now().wall)?;
-            if rules.is_valid(&session) { Ok(session) } else { Err(TokenError::Invalid.into()) }
+            let now = self.now();
+            let keys = rules.keys().ok_or(TokenError::Invalid);
+            let own = keys.and_then(|keys| self.tokens.verify(keys, token, now, || verify(keys, token, now)));
+            match (own, &self.oidc) {
+                (Ok((session, _)), _) if rules.is_valid(&session) && self.trusts(&session.user) => Ok(session),
+                (Err(TokenError::Invalid), Some(provider)) => Ok(self.verify_provider_token(provider, token)?.0),
+                (own, _) => Err(own.err().unwrap_or(TokenError::Invalid).into()),
+            }
         })
+    }
+
+    /// Whether this is a local user, or an identity of the provider that is configured now.
+    fn trusts(&self, user: &Account) -> bool {
+        matches!(user, Account::Local(_)) || self.oidc.as_ref().is_some_and(|provider| provider.has_named(user.name()))
+    }
+
+    /// Checks a token of the provider with the keys that this node has, and returns its session and its end.
+    ///
+    /// The session is tied to Roster's current signing key, as if that had signed the token. So a logout and the
+    /// revocation of that key close its connections and streams.
+    fn verify_provider_token(&self, provider: &OidcProvider, token: &str) -> Result<(Session, Millis), AuthError> {
+        let (session, expires) = match provider.verify(token, self.now()) {
+            // Most likely a revoked token of Roster. An unsigned JWT ends with a dot.
+            Err(OidcError::Unsigned) if !token.ends_with('.') => return Err(TokenError::Invalid.into()),
+            verified => verified?,
+        };
+        // Without the signature, because several signatures can be valid for the same claims.
+        let nonce = Session::fingerprint(token.rsplit_once('.').unwrap_or_default().0);
+        let rules = self.rules();
+        let key = rules.keys().map_or(0, |keys| Session::fingerprint(&keys.current));
+        let session = Session { token: Some((TokenId { expires, nonce }, key)), ..session };
+        if rules.is_valid(&session) { Ok((session, expires)) } else { Err(TokenError::Invalid.into()) }
+    }
+
+    /// Like [`Authorizer::verify_provider_token`], but first waits for the provider's current keys if no known one has
+    /// signed the token.
+    async fn check_provider_token(&self, token: &str) -> Result<(Session, Millis), AuthError> {
+        let provider = self.oidc.as_ref().ok_or(AuthError::NoLogin)?;
+        if provider.verify(token, self.now()).is_err_and(|error| error.needs_keys()) {
+            provider.refresh().await?;
+        }
+        self.verify_provider_token(provider, token)
+    }
+
+    /// Checks a password, or a token of the provider in its place. Returns the session, and until when the credentials
+    /// are valid.
+    async fn check_login(&self, user: &str, password: &str, from: IpAddr) -> Result<(Session, Millis), AuthError> {
+        // No password is as long as a JWT, which has three parts.
+        if password.len() > PASSWORD_BYTES && password.split('.').count() == 3 {
+            self.check_provider_token(password).await
+        } else {
+            Ok((self.check_password(user, password, from).await?, Millis::MAX))
+        }
     }
 
     /// Builds the principal for a sender at `address`. `session` checks the credentials, and is not called while
@@ -301,32 +412,72 @@ impl Authorizer {
         let rules = self.rules();
         let hash = rules.password(user);
         if self.passwords.check(from, user, password, hash).await? {
-            Ok(Session { user: user.into(), password: hash.map(Session::fingerprint), token: None })
+            Ok(Session { user: Account::Local(user.into()), password: hash.map(Session::fingerprint), token: None })
         } else {
             Err(AuthError::NoLogin)
         }
     }
 
-    /// Checks a password, and issues a token.
-    ///
-    /// While authentication is not enforced, known users still get a real token, which stays valid when it is turned
-    /// on. A failed login then gets a placeholder, because that client must work too.
+    /// Checks a password, and issues a token. For a token of the provider in place of the password, the new token ends
+    /// no later than that one.
     pub async fn log_in(&self, user: &str, password: &str, sender: &Principal) -> Result<IssuedToken, AuthError> {
-        let from = sender.address;
-        let error = match self.issue_token(user, password, from).await {
-            Ok(login) => return Ok(login),
-            Err(error) => error,
+        let issued = async {
+            let (session, until) = self.check_login(user, password, sender.address).await?;
+            self.issue_token(&session, until).await
         };
-        if self.mode != AuthMode::Off {
-            let name = &user[..user.floor_char_boundary(limits::ACCOUNT_NAME)];
-            self.refuse(error, OperationId::Login, &AccessTarget::Account(name.into()), sender)?;
-        }
-        Ok(IssuedToken { token: NO_TOKEN.into(), is_admin: true })
+        let name = &user[..user.floor_char_boundary(limits::ACCOUNT_NAME)];
+        issued.await.map_err(|error| self.refuse_login(error, &AccessTarget::Account(name.into()), sender))
     }
 
-    /// Checks a password and signs a token. The first login in a cluster also creates the signing key, through Raft.
-    async fn issue_token(&self, user: &str, password: &str, from: IpAddr) -> Result<IssuedToken, AuthError> {
-        let session = self.check_password(user, password, from).await?;
+    /// Like [`Authorizer::log_in`], but while authentication is not enforced, a failed login gets a placeholder, because
+    /// that client must work too. Known users still get a real token, which stays valid when it is turned on.
+    pub async fn log_in_client(
+        &self,
+        user: &str,
+        password: &str,
+        sender: &Principal,
+    ) -> Result<IssuedToken, AuthError> {
+        match self.log_in(user, password, sender).await {
+            Err(_) if self.mode != AuthMode::On => {
+                Ok(IssuedToken { token: NO_TOKEN.into(), is_admin: true, user: user.into(), lifetime: LIFETIME })
+            }
+            login => login,
+        }
+    }
+
+    /// Issues a token for a person who has signed in at the provider, or records why that has failed.
+    async fn signed_in(
+        &self,
+        session: Result<Session, OidcError>,
+        sender: &Principal,
+    ) -> Result<IssuedToken, AuthError> {
+        let session = session.map_err(|error| self.refuse_sign_in(error, sender))?;
+        self.issue_token(&session, Millis::MAX).await
+    }
+
+    /// Records a failed step of a sign-in at the provider, and returns the error for the caller.
+    fn refuse_sign_in(&self, error: OidcError, sender: &Principal) -> AuthError {
+        self.refuse_login(error.into(), &AccessTarget::Server, sender)
+    }
+
+    /// Records a failed login for operators, and returns the error for the caller.
+    fn refuse_login(&self, error: AuthError, target: &AccessTarget, sender: &Principal) -> AuthError {
+        if self.mode == AuthMode::Off {
+            return error;
+        }
+        self.refuse(error.clone(), OperationId::Login, target, sender).err().unwrap_or(error)
+    }
+
+    /// Signs a token that ends after [`LIFETIME`], or at `until` if that is earlier. The first login in a cluster also
+    /// creates the signing key, through Raft.
+    async fn issue_token(&self, session: &Session, until: Millis) -> Result<IssuedToken, AuthError> {
+        // Older members would neither understand the token, nor its logout.
+        if matches!(session.user, Account::External(_))
+            && let Ok(version) = self.group.state().map(|state| state.version())
+            && version < ClusterVersion::ENCRYPTION
+        {
+            return Err(NodeError::from(RegistryError::NeedsUpgrade(ClusterVersion::ENCRYPTION, version)).into());
+        }
         let rules = self.rules();
         let keys = match rules.keys() {
             Some(keys) => keys.clone(),
@@ -337,8 +488,11 @@ impl Authorizer {
             }
         };
         let nonce = getrandom::u64().map_err(PasswordError::from)?;
-        let token = token::issue(&keys, &session, nonce, self.runtime.clock().now().wall)?;
-        Ok(IssuedToken { token, is_admin: rules.is_admin(user) })
+        let now = self.now();
+        let expires = until.min(now + LIFETIME * 1_000);
+        let token = token::issue(&keys, session, nonce, expires)?;
+        let lifetime = expires.saturating_sub(now) / 1_000;
+        Ok(IssuedToken { token, is_admin: rules.is_admin(&session.user), user: session.user.name().clone(), lifetime })
     }
 
     /// Hashes a new password, and returns the record of the user without storing it. Hashing waits for the turn of the

@@ -88,7 +88,8 @@ impl Principal {
     /// or in any namespace for `None`. This decides what to show or offer; it does not authorize an operation.
     pub fn may_some(&self, action: Action, kind: ResourceKind, namespace: Option<&str>) -> bool {
         let permits = |one: &Permission| one.action.includes(action) && one.resource.touches(kind, namespace);
-        self.is_admin() || self.user().is_some_and(|user| self.authorizer.rules().permissions_of(&user).any(permits))
+        self.is_admin()
+            || self.session().is_some_and(|session| self.authorizer.rules().permissions_of(&session.user).any(permits))
     }
 
     /// Whether the sender may read at least a part of the services or configs (`kind`) in `namespace`, or in any
@@ -143,10 +144,15 @@ impl Principal {
         if !rules.is_valid(session) {
             Err(TokenError::Invalid.into())
         } else if !rules.allows(&session.user, operation, &value.target()) {
-            Err(AuthError::Denied(session.user.clone()))
+            Err(AuthError::Denied(session.user.name().clone()))
         } else {
             Ok(())
         }
+    }
+
+    /// Whether the sender's token may be valid with keys of the provider that this node does not have yet.
+    pub(super) fn needs_keys(&self) -> bool {
+        matches!(&self.identity, PrincipalKind::Anonymous(why) if matches!(&**why, AuthError::Oidc(error) if error.needs_keys()))
     }
 
     /// Whether permissions are enforced for this sender: authentication is on, and the sender is not a cluster node.
@@ -174,10 +180,10 @@ impl Principal {
         }
     }
 
-    /// The name of the logged-in user, for records. `None` for anonymous senders, for cluster nodes, and while
+    /// The name of the logged-in user or external identity, for records. `None` for anonymous senders, for cluster nodes, and while
     /// authentication is off.
     pub fn user(&self) -> Option<CompactString> {
-        self.session().map(|session| session.user.clone())
+        self.session().map(|session| session.user.name().clone())
     }
 
     /// The address of the sender.
@@ -189,7 +195,7 @@ impl Principal {
     /// none without a login, and otherwise those that its user may read.
     pub fn visibility(&self) -> Visibility {
         if self.is_restricted() {
-            self.user().map_or(Visibility::Nothing, Visibility::User)
+            self.session().map_or(Visibility::Nothing, |session| Visibility::User(session.user.clone()))
         } else {
             Visibility::Everything
         }
@@ -200,7 +206,7 @@ impl Principal {
     pub fn party(&self) -> Party {
         match self.visibility() {
             Visibility::Nothing => Party::Anonymous(self.address.into()),
-            Visibility::User(user) => Party::User(user),
+            Visibility::User(user) => Party::User(user.name().clone()),
             Visibility::Everything => Party::Address(self.address.into()),
         }
     }

@@ -106,7 +106,9 @@ impl Refusals {
             refusal.logged = now.tick;
             let Refusal { why, operation, target, from, count, .. } = refusal.clone();
             drop(all);
-            tracing::warn!(%from, operation = operation.name(), target, count, %why, "a client has no permission");
+            // As a text, so that the log escapes what came from the caller.
+            let why = why.to_string();
+            tracing::warn!(%from, operation = operation.name(), target, count, why, "a client has no permission");
         }
     }
 

@@ -13,7 +13,7 @@ use std::{collections::HashMap, net::SocketAddr, sync::Arc, time::Duration};
 use compact_str::CompactString;
 use parking_lot::Mutex;
 use roster_engine::{
-    acl::{AccessRules, OperationId, Protected, Session},
+    acl::{AccessRules, Account, OperationId, Protected, Session},
     node::Input,
 };
 use roster_model::{ClientId, CloseReason, Sdk, ServiceKey, Tick, limits};
@@ -129,7 +129,13 @@ impl Authorizer {
 
     /// Whether the client must reconnect for the changed permissions of `user` to take effect: it uses something that
     /// is now forbidden, or would never retry a refused request that is now allowed. Always true for config listeners.
-    fn is_outdated(&self, rules: &AccessRules, connection: &Connection, login: &ConnectionLogin, user: &str) -> bool {
+    fn is_outdated(
+        &self,
+        rules: &AccessRules,
+        connection: &Connection,
+        login: &ConnectionLogin,
+        user: &Account,
+    ) -> bool {
         // SDKs have a separate connection for configs. They say what they listen to only every few minutes, or after a
         // reconnect.
         if login.listens {

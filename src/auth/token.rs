@@ -1,23 +1,16 @@
 //! Tokens: JWTs as Nacos issues them, signed with the keys that all nodes share.
 
-use std::{
-    collections::HashMap,
-    sync::{Arc, Once},
-};
+use std::{collections::HashMap, sync::Arc};
 
 use compact_str::CompactString;
-use jsonwebtoken::{
-    Algorithm, DecodingKey, EncodingKey, Header, Validation,
-    crypto::{CryptoProvider, JwtSigner, JwtVerifier, KeyUtils},
-    errors::{Error, ErrorKind},
-    signature::{self, Signer, Verifier},
-};
+use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header, Validation, errors::ErrorKind};
 use parking_lot::Mutex;
-use ring::hmac;
-use roster_engine::acl::Session;
+use roster_engine::acl::{Account, Session};
 use roster_model::{Millis, TokenId, TokenKeys};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
+
+use crate::jwt_crypto;
 
 /// How long a token is valid, in seconds. Nacos has the same default.
 pub const LIFETIME: u64 = 18_000;
@@ -30,7 +23,7 @@ pub const KEY_BYTES: usize = 32;
 /// Limit for the number of cached tokens.
 const MAX_CACHED_TOKENS: usize = 10_000;
 /// Longer tokens are not cached.
-const REMEMBERED_BYTES: usize = 1_024;
+const REMEMBERED_BYTES: usize = 4_096;
 
 /// Why a token is refused, in the words of Nacos.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
@@ -54,13 +47,22 @@ struct Claims {
     /// See [`TokenId::nonce`].
     #[serde(default)]
     sid: u64,
+    /// The roles of an external identity. A local user has none here.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    roles: Vec<CompactString>,
 }
 
-/// Signs a JWT for the user of `session` with the current key. It is valid for `LIFETIME` seconds from `now`, the wall
-/// clock time in milliseconds since 1970. `nonce` distinguishes it from the user's other tokens.
-pub(crate) fn issue(keys: &TokenKeys, session: &Session, nonce: u64, now: Millis) -> Result<String, TokenError> {
-    install_hmac();
-    let claims = Claims { sub: session.user.clone(), exp: now / 1_000 + LIFETIME, pwd: session.password, sid: nonce };
+/// Signs a JWT for the user of `session` with the current key. It is valid until `expires`, in
+/// milliseconds since 1970. `nonce` distinguishes it from the user's other tokens.
+pub(crate) fn issue(keys: &TokenKeys, session: &Session, nonce: u64, expires: Millis) -> Result<String, TokenError> {
+    jwt_crypto::install();
+    let claims = Claims {
+        sub: session.user.name().clone(),
+        exp: expires / 1_000,
+        pwd: session.password,
+        sid: nonce,
+        roles: session.user.external_roles(),
+    };
     // Nacos derives the algorithm from the length of the key, too.
     let algorithm = match keys.current.len() {
         64.. => Algorithm::HS512,
@@ -73,48 +75,57 @@ pub(crate) fn issue(keys: &TokenKeys, session: &Session, nonce: u64, now: Millis
 
 /// Remembers valid tokens, because clients send theirs with each request. A check costs as much as a fifth of a
 /// registration.
-#[derive(Default)]
-pub(super) struct VerifiedTokens(Mutex<TokenCache>);
+pub(super) struct VerifiedTokens<K>(Mutex<TokenCache<K>>);
 
 /// Valid tokens, each with its session and its end.
-#[derive(Default)]
-struct TokenCache {
+struct TokenCache<K> {
     /// The keys with which they were checked.
-    keys: Option<Arc<TokenKeys>>,
+    keys: Option<Arc<K>>,
     sessions: HashMap<String, (Session, Millis)>,
 }
 
-impl VerifiedTokens {
-    /// Checks the signature and the expiry of a token, and returns its session. A valid token is cached until it
+impl<K> Default for VerifiedTokens<K> {
+    fn default() -> Self {
+        Self(Mutex::new(TokenCache { keys: None, sessions: HashMap::new() }))
+    }
+}
+
+impl<K> VerifiedTokens<K> {
+    /// Returns the session of a token and its end, as `check` finds them with `keys`. A valid token is cached until it
     /// expires or the keys change. The caller must still check whether the session was revoked.
-    pub(super) fn verify(&self, keys: &Arc<TokenKeys>, token: &str, now: Millis) -> Result<Session, TokenError> {
+    pub(super) fn verify<E>(
+        &self,
+        keys: &Arc<K>,
+        token: &str,
+        now: Millis,
+        check: impl FnOnce() -> Result<(Session, Millis), E>,
+    ) -> Result<(Session, Millis), E> {
+        let has_keys = |cache: &TokenCache<K>| cache.keys.as_ref().is_some_and(|own| Arc::ptr_eq(own, keys));
         {
-            let mut verified = self.0.lock();
-            if verified.keys.as_ref() != Some(keys) {
-                *verified = TokenCache { keys: Some(keys.clone()), sessions: HashMap::new() };
+            let mut cache = self.0.lock();
+            if !has_keys(&cache) {
+                *cache = TokenCache { keys: Some(keys.clone()), sessions: HashMap::new() };
             }
-            if let Some((session, until)) = verified.sessions.get(token)
-                && *until > now
-            {
-                return Ok(session.clone());
+            if let Some(verified) = cache.sessions.get(token).filter(|(_, until)| *until > now) {
+                return Ok(verified.clone());
             }
         }
-        let (session, until) = verify(keys, token, now)?;
-        let mut verified = self.0.lock();
-        if verified.sessions.len() >= MAX_CACHED_TOKENS {
-            verified.sessions.clear();
+        let verified = check()?;
+        let mut cache = self.0.lock();
+        if cache.sessions.len() >= MAX_CACHED_TOKENS {
+            cache.sessions.clear();
         }
-        if token.len() <= REMEMBERED_BYTES && verified.keys.as_ref() == Some(keys) {
-            verified.sessions.insert(token.to_owned(), (session.clone(), until));
+        if token.len() <= REMEMBERED_BYTES && has_keys(&cache) {
+            cache.sessions.insert(token.to_owned(), verified.clone());
         }
-        Ok(session)
+        Ok(verified)
     }
 }
 
 /// Checks the signature and the expiry of a token, with the current key and the earlier keys that are still valid.
 /// Returns its session, and the wall clock time until which this result holds.
 pub fn verify(keys: &TokenKeys, token: &str, now: Millis) -> Result<(Session, Millis), TokenError> {
-    install_hmac();
+    jwt_crypto::install();
     let earlier = keys.previous.iter().filter(|(_, until)| *until > now).map(|(key, until)| (key, *until));
     let mut validation = Validation::new(Algorithm::HS256);
     validation.algorithms = vec![Algorithm::HS256, Algorithm::HS384, Algorithm::HS512];
@@ -123,7 +134,8 @@ pub fn verify(keys: &TokenKeys, token: &str, now: Millis) -> Result<(Session, Mi
     for (key, until) in [(&keys.current, Millis::MAX)].into_iter().chain(earlier) {
         match jsonwebtoken::decode::<Claims>(token, &DecodingKey::from_secret(key), &validation) {
             Ok(token) => {
-                let Claims { sub: user, exp, pwd: password, sid: nonce } = token.claims;
+                let Claims { sub, exp, pwd: password, sid: nonce, roles } = token.claims;
+                let user = Account::new(sub, roles);
                 let expires = exp.saturating_mul(1_000);
                 let session =
                     Session { user, password, token: Some((TokenId { expires, nonce }, Session::fingerprint(key))) };
@@ -134,63 +146,6 @@ pub fn verify(keys: &TokenKeys, token: &str, now: Millis) -> Result<(Session, Mi
         }
     }
     Err(TokenError::Invalid)
-}
-
-/// Makes the crate `jsonwebtoken` sign and verify tokens with `ring`, which TLS uses as well. The crate's own providers
-/// would add dependencies for algorithms that nobody needs here. Only the first call has an effect.
-fn install_hmac() {
-    static PROVIDER: CryptoProvider = CryptoProvider {
-        signer_factory: |algorithm, key| Ok(Box::new(Hmac::new(*algorithm, key.as_bytes())?)),
-        verifier_factory: |algorithm, key| Ok(Box::new(Hmac::new(*algorithm, key.try_get_as_bytes()?)?)),
-        key_utils: KeyUtils::new_unimplemented(),
-    };
-    static INSTALL: Once = Once::new();
-    // It can only fail if it was installed before.
-    INSTALL.call_once(|| {
-        let _ = PROVIDER.install_default();
-    });
-}
-
-struct Hmac {
-    algorithm: Algorithm,
-    key: hmac::Key,
-}
-
-impl Hmac {
-    /// Prepares an HMAC key for signing and verifying JWTs. Fails unless the algorithm is HS256, HS384 or HS512.
-    fn new(algorithm: Algorithm, key: &[u8]) -> Result<Self, Error> {
-        let hash = match algorithm {
-            Algorithm::HS256 => hmac::HMAC_SHA256,
-            Algorithm::HS384 => hmac::HMAC_SHA384,
-            Algorithm::HS512 => hmac::HMAC_SHA512,
-            _ => return Err(ErrorKind::InvalidAlgorithm.into()),
-        };
-        Ok(Self { algorithm, key: hmac::Key::new(hash, key) })
-    }
-}
-
-impl Signer<Vec<u8>> for Hmac {
-    fn try_sign(&self, message: &[u8]) -> Result<Vec<u8>, signature::Error> {
-        Ok(hmac::sign(&self.key, message).as_ref().to_vec())
-    }
-}
-
-impl Verifier<Vec<u8>> for Hmac {
-    fn verify(&self, message: &[u8], signature: &Vec<u8>) -> Result<(), signature::Error> {
-        hmac::verify(&self.key, message, signature).map_err(|_| signature::Error::new())
-    }
-}
-
-impl JwtSigner for Hmac {
-    fn algorithm(&self) -> Algorithm {
-        self.algorithm
-    }
-}
-
-impl JwtVerifier for Hmac {
-    fn algorithm(&self) -> Algorithm {
-        self.algorithm
-    }
 }
 
 #[cfg(test)]
@@ -205,11 +160,16 @@ mod tests {
     }
 
     fn issue(keys: &TokenKeys, user: &str, now: Millis) -> Result<String, TokenError> {
-        super::issue(keys, &Session { user: user.into(), password: Some(1), token: None }, 2, now)
+        super::issue(
+            keys,
+            &Session { user: Account::Local(user.into()), password: Some(1), token: None },
+            2,
+            now + LIFETIME * 1_000,
+        )
     }
 
     fn verify(keys: &TokenKeys, token: &str, now: Millis) -> Result<CompactString, TokenError> {
-        super::verify(keys, token, now).map(|(session, _)| session.user)
+        super::verify(keys, token, now).map(|(session, _)| session.user.name().clone())
     }
 
     #[test]
@@ -246,7 +206,9 @@ mod tests {
             (&keys(&[2; 32], &[]), NOW, Err(TokenError::Invalid)),
         ] {
             assert_eq!(
-                tokens.verify(keys, &token, now).map(|session| session.user),
+                tokens
+                    .verify(keys, &token, now, || super::verify(keys, &token, now))
+                    .map(|(session, _)| session.user.name().clone()),
                 expected.map(CompactString::from),
                 "{now}"
             );

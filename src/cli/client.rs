@@ -1,6 +1,6 @@
 //! An HTTP client for the API of a node.
 
-use std::{error::Error, io, path::Path, time::Duration};
+use std::{error::Error, fmt, io, path::Path, time::Duration};
 
 use anyhow::{Context, anyhow};
 use bytes::Bytes;
@@ -80,17 +80,43 @@ fn refused(status: StatusCode, body: &[u8]) -> anyhow::Error {
     let Ok(ErrorResponse { reason, message, .. }) = serde_json::from_slice(body) else {
         return anyhow!("the node answered {status}: {}", super::printable(String::from_utf8_lossy(body).trim()));
     };
-    match reason {
+    let text = match reason {
         ErrorCode::NotLoggedIn if login_of_commands().is_none() => {
-            anyhow!("refused: user not found! This node needs a login: set ROSTER_LOGIN to user:password")
+            "user not found! This node needs a login: run `roster login`, or set ROSTER_LOGIN to user:password"
+                .to_owned()
         }
-        ErrorCode::NotLoggedIn => anyhow!(
-            "refused: user not found! The user or the password in ROSTER_LOGIN is wrong; `roster user reset-admin` \
+        ErrorCode::NotLoggedIn => {
+            "user not found! The user or the password in ROSTER_LOGIN is wrong; `roster user reset-admin` \
              replaces a lost one"
-        ),
-        ErrorCode::PermissionDenied => anyhow!("refused: {message} Set ROSTER_LOGIN to a user who has it"),
-        _ => anyhow!("refused: {message}"),
+                .to_owned()
+        }
+        ErrorCode::TokenExpired | ErrorCode::TokenInvalid if login_of_commands().is_none() => {
+            format!("{message} Run `roster login` again")
+        }
+        ErrorCode::PermissionDenied if login_of_commands().is_some() => {
+            format!("{message} Set ROSTER_LOGIN to a user who has it")
+        }
+        _ => message,
+    };
+    anyhow::Error::msg(RefusedRequest { reason, text })
+}
+
+/// An error that the node has answered with.
+#[derive(Debug)]
+struct RefusedRequest {
+    reason: ErrorCode,
+    text: String,
+}
+
+impl fmt::Display for RefusedRequest {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "refused: {}", self.text)
     }
+}
+
+/// The code with which the node has refused a request. `None` for other errors.
+pub(super) fn reason_of(error: &anyhow::Error) -> Option<ErrorCode> {
+    error.downcast_ref().map(|refused: &RefusedRequest| refused.reason)
 }
 
 /// The error for a request without a response. It names the flag that helps if TLS is the cause.

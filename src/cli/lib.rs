@@ -3,7 +3,7 @@
 //!
 //! Take `roster instance list orders`. clap parses it into an [`OperatorCommand`], and [`run`] hands that to
 //! `instance.rs`, which builds the query. `node_address.rs` adds the address from `--server`, TLS, and the credentials
-//! from `ROSTER_LOGIN`. `client.rs` sends `GET /roster/v1/instances`, and turns a refusal or a timeout into an error
+//! from `ROSTER_LOGIN` or `roster login`. `client.rs` sends `GET /roster/v1/instances`, and turns a refusal or a timeout into an error
 //! for the operator. The command prints the response as a table with control characters escaped, or as JSON with
 //! `--json`, and returns the exit code.
 //!
@@ -28,6 +28,7 @@ mod explain;
 mod health;
 mod insight;
 mod instance;
+mod login;
 mod migrate;
 mod namespace;
 mod new_file;
@@ -87,7 +88,9 @@ pub enum OperatorCommand {
     /// Help gRPC clients without a Nacos client to find services.
     #[command(subcommand)]
     Xds(xds::XdsCommand),
-    /// Manage users. Set ROSTER_LOGIN to `user:password` for this and all other commands.
+    Login(login::LoginArgs),
+    Logout(login::LogoutArgs),
+    /// Manage users. For this and all other commands, run `roster login`, or set ROSTER_LOGIN to `user:password`.
     #[command(subcommand)]
     User(users::UserCommand),
     /// Manage roles and their permissions.
@@ -165,6 +168,8 @@ async fn execute(command: OperatorCommand) -> anyhow::Result<ExitCode> {
         OperatorCommand::Migrate(command) => migrate::run(command).await,
         OperatorCommand::Site(command) => site::run(command).await,
         OperatorCommand::Xds(command) => xds::run(&command),
+        OperatorCommand::Login(args) => login::log_in(args).await,
+        OperatorCommand::Logout(args) => login::log_out(args).await,
         OperatorCommand::User(command) => users::run_user(command).await,
         OperatorCommand::Role(command) => users::run_role(command).await,
         OperatorCommand::Audit(args) => audit::run(args).await,

@@ -15,6 +15,8 @@ use roster_net::{
 };
 use roster_process::login_of_commands;
 
+use crate::login::TokenFile;
+
 /// The node that a command talks to.
 #[derive(Args, Clone, Debug)]
 pub(super) struct NodeAddress {
@@ -30,6 +32,9 @@ pub(super) struct NodeAddress {
     /// PEM file with the private key of --client-certificate.
     #[arg(long, env = "ROSTER_CLIENT_KEY", value_name = "FILE", requires = "client_certificate")]
     client_key: Option<PathBuf>,
+    /// Replaces all other credentials.
+    #[arg(skip)]
+    token: Option<String>,
 }
 
 /// Parses `--server`. Refuses a list of addresses with commas: SDKs accept such a list, but a command talks to only one
@@ -41,7 +46,12 @@ fn one_address(text: &str) -> Result<String, &'static str> {
 impl NodeAddress {
     /// A node without TLS.
     pub(super) fn plain(address: &str) -> Self {
-        Self { server: address.to_owned(), ca: None, client_certificate: None, client_key: None }
+        Self { server: address.to_owned(), ca: None, client_certificate: None, client_key: None, token: None }
+    }
+
+    /// Sends this token, whatever the environment has.
+    pub(super) fn with_token(self, token: String) -> Self {
+        Self { token: Some(token), ..self }
     }
 
     /// The URL of a path on this node.
@@ -55,14 +65,16 @@ impl NodeAddress {
         self.ca.as_deref()
     }
 
-    /// Prepares a request to a path on this node. The credentials come from the environment, because other users of the
-    /// machine could see them in a flag.
+    /// Prepares a request to a path on this node. The credentials come from the environment or else from `roster login`,
+    /// because other users of the machine could see them in a flag.
     pub(super) fn request(&self, method: Method, path: &str) -> anyhow::Result<RequestBuilder> {
         let request = self.client()?.request(method, self.url(path));
-        Ok(match login_of_commands() {
-            Some((user, password)) => request.basic_auth(user, Some(password)),
-            None => request,
-        })
+        if let Some((user, password)) = login_of_commands().filter(|_| self.token.is_none()) {
+            return Ok(request.basic_auth(user, Some(password)));
+        }
+        // Accounts of services often have no home directory, and many requests need no login.
+        let token = self.token.clone().or_else(|| TokenFile::load().ok()?.take(self));
+        Ok(token.into_iter().fold(request, RequestBuilder::bearer_auth))
     }
 
     /// Builds an HTTP client that trusts `--ca` or else the CAs of the system, with the client certificate if there is

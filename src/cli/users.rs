@@ -155,10 +155,10 @@ pub(super) struct PermissionArgs {
     target: ApiArgs,
 }
 
-/// Reads a secret of up to 4 KiB from standard input, without the final line break.
-fn read_line() -> anyhow::Result<String> {
+/// Reads a secret of up to 16 KiB from standard input, without the final line break.
+pub(super) fn read_line() -> anyhow::Result<String> {
     let mut text = String::new();
-    std::io::stdin().lock().take(4_096).read_to_string(&mut text)?;
+    std::io::stdin().lock().take(16_384).read_to_string(&mut text)?;
     Ok(text.trim_end_matches(['\r', '\n']).to_owned())
 }
 
@@ -271,10 +271,9 @@ async fn list_roles(target: &ApiArgs) -> anyhow::Result<ExitCode> {
     let accounts: AccountList = target.get("/access/accounts", &[]).await?;
     let mut table = table(&["ROLE", "USERS", "PERMISSIONS"]);
     for role in accounts.role_names() {
-        let users: Vec<&str> = accounts.users_of(role).collect();
         let permissions: Vec<String> =
             accounts.permissions_of(role).map(|one| format!("{} {}", one.action, one.resource)).collect();
-        table.add_row(row(&[&role, &users.join(", "), &permissions.join(", ")]));
+        table.add_row(row(&[&role, &accounts.holders_of(role), &permissions.join(", ")]));
     }
     target.report(&accounts, &table.to_string())
 }

@@ -24,11 +24,6 @@ struct UsersPage<'a> {
 }
 
 impl UsersPage<'_> {
-    /// The users of a role, separated by commas.
-    fn users_of(&self, role: &str) -> String {
-        self.accounts.users_of(role).collect::<Vec<_>>().join(", ")
-    }
-
     /// The action of a permission in the language of the page.
     fn action(&self, permission: &RolePermission) -> Label {
         match permission.action.parse() {
@@ -60,9 +55,12 @@ pub(super) async fn show(visit: &Visit) -> PageResult {
 #[template(path = "account.html")]
 struct AccountPage<'a> {
     frame: Frame<'a>,
+    /// Empty for a local user.
+    external_roles: Vec<CompactString>,
 }
 
-/// `GET /console/account`: where users change their own password.
+/// `GET /console/account`: where users change their own password, and external identities see their roles.
 pub(super) async fn own(visit: &Visit) -> PageResult {
-    Ok(AccountPage { frame: visit.frame(Section::None, visit.t("account")) }.render()?)
+    let external_roles = visit.principal.session().map(|session| session.user.external_roles()).unwrap_or_default();
+    Ok(AccountPage { frame: visit.frame(Section::None, visit.t("account")), external_roles }.render()?)
 }

@@ -55,7 +55,7 @@ use roster_api::http::{
     BoxHandler, HttpSettings, in_time,
     route::Method::{Get, Post},
 };
-use roster_auth::Authorizer;
+use roster_auth::{Authorizer, oidc::CALLBACK_PATH};
 use tower::ServiceExt;
 
 use crate::visit::{PageResult, Visit};
@@ -143,6 +143,12 @@ pub fn router(mut router: Router, authorizer: Arc<Authorizer>, settings: &HttpSe
     for (method, path, handler) in [
         (Get, "/console/login", handler(Box::new(|console, request| Box::pin(ready(login::show(&console, &request)))))),
         (Post, "/console/login", handler(Box::new(|console, request| Box::pin(login::log_in(console, request))))),
+        (
+            Get,
+            login::SIGN_IN_PATH,
+            handler(Box::new(|console, request| Box::pin(login::begin_sign_in(console, request)))),
+        ),
+        (Get, CALLBACK_PATH, handler(Box::new(|console, request| Box::pin(login::finish_sign_in(console, request))))),
         (Post, "/console/logout", handler(Box::new(|console, request| Box::pin(login::log_out(console, request))))),
         (Get, "/console/assets/{name}", BoxHandler::new(|request| Box::pin(ready(assets::serve(&request))))),
     ] {

@@ -1,15 +1,18 @@
-//! Login and logout. The session is a token of the API in a cookie that scripts cannot read.
+//! Login, single sign-on and logout. The session is a token of the API in a cookie that scripts cannot read.
 
-use std::sync::Arc;
+use std::{net::IpAddr, sync::Arc};
 
 use askama::Template;
 use axum::{
     body::{Body, to_bytes},
     http::{HeaderMap, Request, StatusCode, header, request::Parts},
-    response::{Html, IntoResponse, Redirect, Response},
+    response::{AppendHeaders, Html, IntoResponse, Redirect, Response},
 };
-use roster_api::http::{ClientAddress, SESSION_COOKIE, is_from_own_page, session_token};
-use roster_auth::{AuthMode, Credentials, LIFETIME, Principal};
+use roster_api::http::{ClientAddress, SESSION_COOKIE, agent, is_from_own_page, session_token};
+use roster_auth::{
+    AuthError, AuthMode, Credentials, LIFETIME, Principal,
+    oidc::{OidcError, SecureUrl, SignInAttempt},
+};
 use roster_model::{DEFAULT_NAMESPACE, Language, ResourceKind};
 use serde::Deserialize;
 
@@ -17,7 +20,7 @@ use crate::{
     Console, ROOT,
     assets::Assets,
     links::url,
-    visit::{language_of, params},
+    visit::{cookie, language_of, params},
     widgets::Texts,
 };
 
@@ -31,6 +34,23 @@ struct LoginPage<'a> {
     user: &'a str,
     /// Why the login failed.
     error: &'a str,
+    /// Where single sign-on begins, if it is on.
+    single_sign_on: Option<String>,
+}
+
+impl<'a> LoginPage<'a> {
+    /// The empty form, for a request with these headers.
+    fn new(console: &Console, headers: &HeaderMap, to: &'a str) -> Self {
+        let to = inside(to);
+        // At the host of the callback, which must get the cookie of the attempt.
+        let single_sign_on = console_url(console).map(|console| url(&console.with_path(SIGN_IN_PATH), [("to", to)]));
+        Self { language: language_of(headers), assets: Assets::get(), to, user: "", error: "", single_sign_on }
+    }
+}
+
+/// Where browsers reach the console, if it has single sign-on.
+fn console_url(console: &Console) -> Option<&SecureUrl> {
+    console.authorizer.single_sign_on()?.console_url.as_ref()
 }
 
 /// The response to a successful login of the Nacos API.
@@ -42,6 +62,13 @@ struct NacosLogin {
 
 /// Limit for the form of the login page, in bytes.
 const FORM_BYTES: usize = 16 * 1024;
+/// The page that sends the browser to the provider of single sign-on.
+pub(super) const SIGN_IN_PATH: &str = "/console/login/provider";
+/// The cookie with a [`SignInAttempt`] and the page to show afterwards, and how many seconds a sign-in may take.
+const ATTEMPT_COOKIE: &str = "roster-sign-in";
+const ATTEMPT_SECONDS: u64 = 600;
+/// A longer target would not fit into that cookie.
+const TARGET_BYTES: usize = 1_000;
 
 /// Renders the login page as a response with this status.
 fn render_login(status: StatusCode, page: &LoginPage<'_>) -> Response {
@@ -76,8 +103,72 @@ pub(super) fn show(console: &Console, request: &Request<Body>) -> Response {
     if console.authorizer.mode() == AuthMode::Off {
         return Redirect::to(inside(to)).into_response();
     }
-    let language = language_of(request.headers());
-    render_login(StatusCode::OK, &LoginPage { language, assets: Assets::get(), to: inside(to), user: "", error: "" })
+    render_login(StatusCode::OK, &LoginPage::new(console, request.headers(), to))
+}
+
+/// `GET /console/login/provider?to=`: sends the browser to the provider, and keeps the secrets of this attempt in a
+/// cookie. So any node can take the callback.
+pub(super) async fn begin_sign_in(console: Arc<Console>, request: Request<Body>) -> Response {
+    let (Parts { uri, headers, .. }, _) = request.into_parts();
+    let to = params(&uri).into_iter().find(|(name, _)| name == "to").map_or(ROOT.to_owned(), |(_, to)| to);
+    if inside(&to) != to {
+        let page = LoginPage::new(&console, &headers, ROOT);
+        return render_login(StatusCode::BAD_REQUEST, &LoginPage { error: &page.language.t("foreign-target"), ..page });
+    }
+    match console.authorizer.begin_sign_in().await {
+        Ok((page, attempt)) => {
+            let kept =
+                serde_json::to_vec(&(attempt, if to.len() > TARGET_BYTES { ROOT } else { &to })).expect("only texts");
+            let kept: String = form_urlencoded::byte_serialize(&kept).collect();
+            let is_secure = console_url(&console).is_some_and(SecureUrl::is_https);
+            (
+                [(header::SET_COOKIE, private_cookie(ATTEMPT_COOKIE, &kept, ATTEMPT_SECONDS, is_secure))],
+                Redirect::to(&page),
+            )
+                .into_response()
+        }
+        Err(error) => failed_sign_in(&console, &headers, &to, &error),
+    }
+}
+
+/// `GET /console/login/callback?code=&state=`: completes a sign-in, stores the token in the session cookie, and
+/// redirects to the wanted page. Shows the login form with the error if that fails.
+pub(super) async fn finish_sign_in(console: Arc<Console>, request: Request<Body>) -> Response {
+    let (Parts { uri, headers, extensions, .. }, _) = request.into_parts();
+    let kept =
+        cookie(&headers, ATTEMPT_COOKIE).and_then(|kept| serde_json::from_str::<(SignInAttempt, String)>(&kept).ok());
+    let (attempt, to) = kept.map_or((None, ROOT.to_owned()), |(attempt, to)| (Some(attempt), to));
+    let address = ClientAddress::of(&extensions);
+    let sender = console.authorizer.authenticate_token(Credentials::None, address).with_agent(agent(&headers));
+    match console.authorizer.finish_sign_in(attempt, &params(&uri), &sender).await {
+        Ok(login) => {
+            let is_secure = console_url(&console).is_some_and(SecureUrl::is_https);
+            let ended = AppendHeaders([(header::SET_COOKIE, private_cookie(ATTEMPT_COOKIE, "", 0, is_secure))]);
+            (ended, enter(&console, &login.token, address, &to, is_secure)).into_response()
+        }
+        Err(error) => failed_sign_in(&console, &headers, &to, &error),
+    }
+}
+
+/// The login form with the reason why single sign-on has failed.
+fn failed_sign_in(console: &Console, headers: &HeaderMap, to: &str, error: &AuthError) -> Response {
+    let page = LoginPage::new(console, headers, to);
+    let (status, error) = match error {
+        AuthError::Oidc(error @ OidcError::Unavailable(_)) => {
+            (StatusCode::SERVICE_UNAVAILABLE, error.message(page.language))
+        }
+        AuthError::Oidc(error) => (StatusCode::FORBIDDEN, error.message(page.language)),
+        other => (StatusCode::SERVICE_UNAVAILABLE, other.to_string()),
+    };
+    render_login(status, &LoginPage { error: &error, ..page })
+}
+
+/// Stores a new token in the session cookie, and redirects to the page `to`.
+fn enter(console: &Console, token: &str, address: IpAddr, to: &str, is_secure: bool) -> Response {
+    let user = console.authorizer.authenticate_token(Credentials::Token(token), address);
+    let to = if inside(to) == ROOT { first_page(&user) } else { inside(to) };
+    ([(header::SET_COOKIE, private_cookie(SESSION_COOKIE, token, LIFETIME, is_secure))], Redirect::to(to))
+        .into_response()
 }
 
 /// `POST /console/login`: asks the API for a token, stores the token in the session cookie, and redirects to the wanted
@@ -89,7 +180,7 @@ pub(super) async fn log_in(console: Arc<Console>, request: Request<Body>) -> Res
         .map(|field| form_urlencoded::parse(&form).find(|(name, _)| name == field).unwrap_or_default().1.into_owned());
     let language = language_of(&headers);
     let again = |status, error: &str| {
-        render_login(status, &LoginPage { language, assets: Assets::get(), to: inside(&to), user: &username, error })
+        render_login(status, &LoginPage { user: &username, error, ..LoginPage::new(&console, &headers, &to) })
     };
     if !is_from_own_page(&uri, &headers) {
         return again(StatusCode::FORBIDDEN, &language.t("other-site"));
@@ -104,10 +195,7 @@ pub(super) async fn log_in(console: Arc<Console>, request: Request<Body>) -> Res
     let (status, body) = console.call(request).await;
     match &serde_json::from_slice(&body.unwrap_or_default()) {
         Ok(NacosLogin { access_token: token }) if status.is_success() => {
-            let cookie = session_cookie(token, LIFETIME, &headers);
-            let user = console.authorizer.authenticate_token(Credentials::Token(token), ClientAddress::of(&extensions));
-            let to = if inside(&to) == ROOT { first_page(&user) } else { inside(&to) };
-            ([(header::SET_COOKIE, cookie)], Redirect::to(to)).into_response()
+            enter(&console, token, ClientAddress::of(&extensions), &to, came_over_tls(&headers))
         }
         _ if status.is_server_error() => again(status, &language.t("login-unavailable")),
         _ => again(StatusCode::FORBIDDEN, &language.t("login-failed")),
@@ -124,22 +212,26 @@ pub(super) async fn log_out(console: Arc<Console>, request: Request<Body>) -> Re
     let request = Request::post("/roster/v1/access/logout").extension(ClientAddress(ClientAddress::of(&extensions)));
     let request = request.header("accesstoken", session_token(&headers).unwrap_or_default()).body(Body::empty());
     let (status, _) = console.call(request.expect("the token comes from a header")).await;
-    let cookie = [(header::SET_COOKIE, session_cookie("", 0, &headers))];
+    let cookie = [(header::SET_COOKIE, private_cookie(SESSION_COOKIE, "", 0, came_over_tls(&headers)))];
     let language = language_of(&headers);
     if status.is_server_error() {
         let error = language.t("logout-failed");
-        let page = LoginPage { language, assets: Assets::get(), to: ROOT, user: "", error: &error };
+        let page = LoginPage { error: &error, ..LoginPage::new(&console, &headers, ROOT) };
         return (cookie, render_login(status, &page)).into_response();
     }
     (cookie, Redirect::to("/console/login")).into_response()
 }
 
-/// The `Set-Cookie` value that stores a token for `seconds`. The cookie is `Secure` if `Origin` or `Referer` shows that
-/// the page was loaded over TLS, which also works behind a proxy.
-fn session_cookie(token: &str, seconds: u64, headers: &HeaderMap) -> String {
+/// Whether `Origin` or `Referer` shows that the page of a form was loaded over TLS, which also works behind a proxy.
+fn came_over_tls(headers: &HeaderMap) -> bool {
     let page = [header::ORIGIN, header::REFERER].into_iter().find_map(|name| headers.get(name));
-    let secure = if page.is_some_and(|page| page.as_bytes().starts_with(b"https:")) { "; Secure" } else { "" };
-    format!("{SESSION_COOKIE}={token}; Path=/; Max-Age={seconds}; HttpOnly; SameSite=Lax{secure}")
+    page.is_some_and(|page| page.as_bytes().starts_with(b"https:"))
+}
+
+/// The `Set-Cookie` value that stores a secret for `seconds`, so that scripts cannot read it.
+fn private_cookie(name: &str, value: &str, seconds: u64, is_secure: bool) -> String {
+    let secure = if is_secure { "; Secure" } else { "" };
+    format!("{name}={value}; Path=/; Max-Age={seconds}; HttpOnly; SameSite=Lax{secure}")
 }
 
 #[cfg(test)]
@@ -159,7 +251,8 @@ mod tests {
     #[test]
     fn the_cookie_needs_tls_if_the_page_had_it() {
         let cookie = |origin: &'static str| {
-            session_cookie("t", 5, &[(header::ORIGIN, origin.parse().expect("text"))].into_iter().collect())
+            let headers = [(header::ORIGIN, origin.parse().expect("text"))].into_iter().collect();
+            private_cookie(SESSION_COOKIE, "t", 5, came_over_tls(&headers))
         };
         let common = "roster-session=t; Path=/; Max-Age=5; HttpOnly; SameSite=Lax";
         assert_eq!(cookie("http://127.0.0.1:8848"), common);

@@ -89,7 +89,7 @@ pub(super) fn params(uri: &Uri) -> Vec<(String, String)> {
 }
 
 /// The decoded value of a cookie.
-fn cookie(headers: &HeaderMap, name: &str) -> Option<String> {
+pub(super) fn cookie(headers: &HeaderMap, name: &str) -> Option<String> {
     let lines = headers.get_all(header::COOKIE).into_iter().filter_map(|line| line.to_str().ok());
     let pairs = lines.flat_map(|line| line.split(';')).flat_map(|pair| form_urlencoded::parse(pair.trim().as_bytes()));
     pairs.filter(|(key, _)| key == name).map(|(_, value)| value.into_owned()).next()
@@ -137,7 +137,7 @@ impl Visit {
             _ => principal.require_login(OperationId::GetCluster),
         };
         authorized.map_err(|why| match why {
-            AuthError::NoLogin | AuthError::Token(_) | AuthError::Denied(_) => {
+            AuthError::NoLogin | AuthError::Token(_) | AuthError::Denied(_) | AuthError::Oidc(_) => {
                 let wanted = parts.uri.path_and_query().map_or("", |wanted| wanted.as_str());
                 Redirect::to(&url("/console/login", [("to", wanted)])).into_response()
             }

@@ -20,22 +20,45 @@ pub struct User {
     pub name: CompactString,
     /// The hash of the password. Its beginning names the algorithm: `$argon2id$`, or `$2a$` for users from Nacos.
     pub password: CompactString,
-    /// The tokens that ended with a logout: the `limits::LOGOUTS` that expire last.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub logouts: BTreeSet<TokenId>,
+    /// Its tokens that ended with a logout.
+    #[serde(default, skip_serializing_if = "Logouts::is_empty")]
+    pub logouts: Logouts,
 }
 
 impl User {
     /// A user whose password has this hash.
     pub fn new(name: &str, hash: &str) -> Self {
-        Self { name: name.into(), password: hash.into(), logouts: BTreeSet::new() }
+        Self { name: name.into(), password: hash.into(), logouts: Logouts::default() }
+    }
+}
+
+/// The tokens of one user that ended with a logout: the `limits::LOGOUTS` that expire last.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Logouts(BTreeSet<TokenId>);
+
+impl Logouts {
+    fn is_empty(&self) -> bool {
+        self.0.is_empty()
     }
 
-    /// Whether a token must be refused because of a logout. Only `limits::LOGOUTS` logouts are remembered. Once there
-    /// are that many, a token that expires before all of them also counts as logged out, because its logout may be
-    /// forgotten.
-    pub fn has_logged_out(&self, token: &TokenId) -> bool {
-        self.logouts.contains(token) || (self.logouts.len() >= limits::LOGOUTS && self.logouts.first() > Some(token))
+    /// Adds a token. If there are too many, forgets the one that expires first.
+    pub fn insert(&mut self, token: TokenId) {
+        self.0.insert(token);
+        if self.0.len() > limits::LOGOUTS {
+            self.0.pop_first();
+        }
+    }
+
+    /// Whether a token must be refused because of a logout. Once there are `limits::LOGOUTS`, a token that expires
+    /// before all of them also counts as logged out, because its logout may be forgotten.
+    pub fn contains(&self, token: &TokenId) -> bool {
+        self.0.contains(token) || (self.0.len() >= limits::LOGOUTS && self.0.first() > Some(token))
+    }
+
+    /// Whether all these tokens have expired at `now`, in milliseconds since 1970.
+    pub fn have_expired(&self, now: Millis) -> bool {
+        self.0.last().is_none_or(|last| last.expires <= now)
     }
 }
 
@@ -272,6 +295,17 @@ pub enum AccessOperation {
         /// When the tokens of all earlier keys end at the latest.
         until: Millis,
     },
+    /// Adds a permission to a role that single sign-on gives, and that therefore needs no local user.
+    AddExternalPermission(Permission),
+    /// Ends a token of an external identity, and forgets the logouts of all tokens that have expired.
+    #[expect(missing_docs, reason = "described below")]
+    LogOutExternal {
+        /// The issuer and the subject.
+        name: CompactString,
+        token: TokenId,
+        /// Wall clock time of the change, in milliseconds since 1970.
+        now: Millis,
+    },
 }
 
 impl AccessOperation {
@@ -282,12 +316,15 @@ impl AccessOperation {
             Self::CreateUser(user) | Self::CreateFirstAdmin(user) | Self::SetPassword(user) => {
                 format!("user {}", user.name)
             }
-            Self::DeleteUser(user) | Self::LogOut(user, _) => format!("user {user}"),
+            Self::DeleteUser(user) | Self::LogOut(user, _) | Self::LogOutExternal { name: user, .. } => {
+                format!("user {user}")
+            }
             Self::AddRole(RoleMember { role, user }) | Self::RemoveRole(role, Some(user)) => {
                 format!("role {role} of user {user}")
             }
             Self::RemoveRole(role, None)
             | Self::AddPermission(Permission { role, .. })
+            | Self::AddExternalPermission(Permission { role, .. })
             | Self::RemovePermission(Permission { role, .. }) => format!("role {role}"),
             Self::FirstKey(_) | Self::NewKey { .. } => return None,
         })

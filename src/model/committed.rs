@@ -9,8 +9,9 @@ use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Address, ClusterMetadata, ClusterVersion, Config, ConfigKey, FormerConfig, HybridTime, Instance, Millis, Namespace,
-    Origin, Override, Permission, Requester, RoleMember, ServiceKey, ServiceMetadata, Switch, TokenKeys, User,
+    Address, ClusterMetadata, ClusterVersion, Config, ConfigKey, FormerConfig, HybridTime, Instance, Logouts, Millis,
+    Namespace, Origin, Override, Permission, Requester, RoleMember, ServiceKey, ServiceMetadata, Switch, TokenKeys,
+    User,
 };
 
 /// A value in the Raft state machine.
@@ -51,6 +52,8 @@ pub enum CommittedValue {
     Copied(Box<CommittedKey>, u64),
     /// When the last scheduled backup was complete, in milliseconds since 1970.
     LastBackup(Millis),
+    /// The logouts of an external identity, by its name.
+    ExternalLogouts(CompactString, Logouts),
 }
 
 /// The key of a [`CommittedValue`]. Keys of one kind and service sort next to each other.
@@ -90,6 +93,8 @@ pub enum CommittedKey {
     Copied(Box<CommittedKey>),
     /// The time of the last scheduled backup.
     LastBackup,
+    /// The logouts of an external identity, by its name.
+    ExternalLogouts(CompactString),
 }
 
 /// A change of the state machine.
@@ -156,6 +161,7 @@ impl CommittedValue {
             CommittedValue::TokenKeys(_) => CommittedKey::TokenKeys,
             CommittedValue::ClusterVersion(_) => CommittedKey::ClusterVersion,
             CommittedValue::LastBackup(_) => CommittedKey::LastBackup,
+            CommittedValue::ExternalLogouts(name, _) => CommittedKey::ExternalLogouts(name.clone()),
             CommittedValue::Origin(origin) => CommittedKey::Origin(origin.name.clone()),
             CommittedValue::Copied(key, _) => CommittedKey::Copied(key.clone()),
             CommittedValue::Config(config) => CommittedKey::Config(config.key.clone(), config.audience.gray_name()),

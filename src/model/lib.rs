@@ -52,8 +52,8 @@ mod switches;
 mod time;
 
 pub use acl::{
-    ADMIN_ROLE, AccessError, AccessOperation, Action, ActionError, FIRST_ADMIN, Permission, Resource, ResourceError,
-    ResourceKind, RoleMember, TokenId, TokenKeys, User, check_account_name, matches_pattern,
+    ADMIN_ROLE, AccessError, AccessOperation, Action, ActionError, FIRST_ADMIN, Logouts, Permission, Resource,
+    ResourceError, ResourceKind, RoleMember, TokenId, TokenKeys, User, check_account_name, matches_pattern,
 };
 pub use attributes::{Attributes, Sdk};
 pub use cause::{Cause, CloseReason, Requester};

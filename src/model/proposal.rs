@@ -51,7 +51,10 @@ impl Proposal {
         match self {
             Self::Requested(_, change) => change.since(),
             Self::Origin(_) => ClusterVersion::ORIGINS,
-            Self::ConfirmBackup(_) => ClusterVersion::ENCRYPTION,
+            Self::ConfirmBackup(_)
+            | Self::Access(AccessOperation::AddExternalPermission(_) | AccessOperation::LogOutExternal { .. }) => {
+                ClusterVersion::ENCRYPTION
+            }
             Self::Instance(_)
             | Self::Metadata(_)
             | Self::Namespace(_)

@@ -72,10 +72,11 @@ impl Ops {
         let remote = async {
             let user = match &query.visibility {
                 Visibility::Nothing => return Vec::new(),
-                Visibility::User(user) => Some(user.to_string()),
+                Visibility::User(user) => Some(user),
                 Visibility::Everything => None,
             };
-            let request = proto::ClientsRequest { text, ip, user };
+            let external_roles = user.iter().flat_map(|user| user.external_roles()).map(String::from).collect();
+            let request = proto::ClientsRequest { text, ip, user: user.map(ToString::to_string), external_roles };
             others.gather(request, |mut node, request| async move { node.clients(request).await }, decode).await
         };
         let (own, responses) = tokio::join!(local, remote);

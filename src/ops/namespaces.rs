@@ -16,8 +16,8 @@ impl Ops {
         principal: &Principal,
     ) -> Result<BTreeMap<CompactString, Option<Namespace>>, OpsError> {
         let rules = self.authorizer.rules();
-        let user = principal.user().unwrap_or_default();
-        let granted = rules.permissions_of(&user).filter_map(|one| one.resource.namespace());
+        let permissions = principal.session().into_iter().flat_map(|session| rules.permissions_of(&session.user));
+        let granted = permissions.filter_map(|one| one.resource.namespace());
         let mut ids = self.unfiltered()?.first_namespaces();
         ids.extend(self.all_configs()?.namespaces().cloned().chain(granted.chain([DEFAULT_NAMESPACE]).map(Into::into)));
         let mut all: BTreeMap<_, _> = ids.into_iter().map(|id| (id, None)).collect();

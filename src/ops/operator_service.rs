@@ -7,7 +7,7 @@ use bytes::Bytes;
 use roster_auth::{Authorized, audit::AuditFilter};
 use roster_cluster::peer::{MESSAGE_BYTES, invalid_message};
 use roster_engine::{
-    acl::{OperationId, Visibility},
+    acl::{Account, OperationId, Visibility},
     registry::StateHash,
 };
 use roster_model::{Address, HybridTime, Language, ServiceKey};
@@ -128,8 +128,9 @@ impl Operator for OperatorService {
     /// Finds this node's subscribing clients by address or application, as far as the request's user may read their
     /// services.
     async fn clients(&self, request: Request<proto::ClientsRequest>) -> Result<Response<proto::ClientsAnswer>, Status> {
-        let proto::ClientsRequest { text, ip, user } = request.into_inner();
-        let visibility = user.map_or(Visibility::Everything, |user| Visibility::User(user.into()));
+        let proto::ClientsRequest { text, ip, user, external_roles } = request.into_inner();
+        let roles = external_roles.into_iter().map(Into::into).collect();
+        let visibility = user.map_or(Visibility::Everything, |user| Visibility::User(Account::new(user.into(), roles)));
         let found = self.0.local_clients(ClientQuery { text, ip, visibility }).await;
         let clients =
             found.map_err(unavailable)?.into_iter().map(|ClientMatch { client, agent, app, services, count }| {

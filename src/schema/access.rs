@@ -17,12 +17,27 @@ pub struct AccountList {
     pub roles: Vec<RoleAssignment>,
     /// What the users of each role may do.
     pub permissions: Vec<RolePermission>,
+    /// The roles that single sign-on gives, by the settings of this node.
+    #[serde(default)]
+    pub external_roles: Vec<ExternalRole>,
+}
+
+/// An external identity gets a role if one of its claims has a value.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct ExternalRole {
+    /// The name of the role.
+    pub role: CompactString,
+    /// The name of the claim, such as `groups`.
+    pub claim: CompactString,
+    /// Its value.
+    pub value: CompactString,
 }
 
 impl AccountList {
-    /// The names of all roles that have a user or a permission, sorted.
+    /// The names of all roles that have a user or a permission, or that single sign-on gives, sorted.
     pub fn role_names(&self) -> BTreeSet<&str> {
-        self.roles.iter().map(|one| &*one.role).chain(self.permissions.iter().map(|one| &*one.role)).collect()
+        let assigned = self.roles.iter().map(|one| &*one.role).chain(self.external_roles.iter().map(|one| &*one.role));
+        assigned.chain(self.permissions.iter().map(|one| &*one.role)).collect()
     }
 
     /// The roles of a user.
@@ -30,9 +45,11 @@ impl AccountList {
         self.roles.iter().filter(move |one| one.username == user).map(|one| &*one.role)
     }
 
-    /// The users of a role.
-    pub fn users_of<'a>(&'a self, role: &'a str) -> impl Iterator<Item = &'a str> {
-        self.roles.iter().filter(move |one| one.role == role).map(|one| &*one.username)
+    /// Who has a role, separated by commas: its users, and then claims such as `groups=ops`.
+    pub fn holders_of(&self, role: &str) -> String {
+        let users = self.roles.iter().filter(|one| one.role == role).map(|one| one.username.to_string());
+        let external = self.external_roles.iter().filter(|one| one.role == role);
+        users.chain(external.map(|one| format!("{}={}", one.claim, one.value))).collect::<Vec<_>>().join(", ")
     }
 
     /// The permissions of a role.
@@ -163,4 +180,62 @@ pub struct RefusedRequests {
     pub count: u64,
     /// The time of the last one, in milliseconds since 1970.
     pub last: Millis,
+}
+
+/// Logs in with a password.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct LoginRequest {
+    /// The name of the user.
+    #[schemars(example = &"bob")]
+    pub user: String,
+    /// Its password, or a token of the provider of single sign-on.
+    #[schemars(example = &"a password")]
+    pub password: String,
+}
+
+/// A token from a login.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct LoginResponse {
+    /// The token, for the header `Authorization: Bearer`.
+    pub token: String,
+    /// The name of the user, or the issuer and the subject of an external identity.
+    pub user: CompactString,
+    /// For how many seconds the token is valid.
+    pub expires_in: u64,
+}
+
+/// A sign-in that a person must confirm at the provider (RFC 8628).
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct DeviceLogin {
+    /// The secret with which the caller asks for the result.
+    pub device_code: String,
+    /// The code that the person enters or compares.
+    pub user_code: String,
+    /// The page that the person opens.
+    pub verification_uri: String,
+    /// The seconds to wait before each question for the result.
+    pub interval: u64,
+    /// For how many seconds the codes are valid.
+    pub expires_in: u64,
+}
+
+/// Asks for the result of a sign-in.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct DevicePollRequest {
+    /// The device code of the sign-in.
+    #[schemars(example = &"GmRhmhcxhwAzkoEq")]
+    pub device_code: String,
+}
+
+/// How far a sign-in has got.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct DevicePollResponse {
+    /// The token. Null while the person has not finished.
+    pub login: Option<LoginResponse>,
+    /// Whether the caller must add 5 seconds to its interval.
+    pub slow_down: bool,
 }

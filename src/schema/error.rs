@@ -57,6 +57,10 @@ pub enum ErrorCode {
     TokenInvalid,
     /// The token has expired.
     TokenExpired,
+    /// Single sign-on is not configured.
+    SingleSignOnOff,
+    /// The provider has refused a sign-in, its token is not for Roster, or the identity has no role.
+    SingleSignOnRefused,
     /// The `user` lacks a permission.
     PermissionDenied,
     /// A page of another site may have sent the request.

@@ -42,7 +42,7 @@ use roster_api::{
     http::{self, Api, Process},
     nacos::{grpc::Grpc, udp::UdpPusher},
 };
-use roster_auth::{Authorizer, FirstAdmin};
+use roster_auth::{Authorizer, FirstAdmin, oidc::OidcProvider};
 use roster_cluster::{
     peer::AddressError,
     raft::{Group, KeyCheckError, MemberIdentityError, VersionFileError, check_keys, check_version, store::StoreError},
@@ -234,7 +234,8 @@ impl Server {
         let process = Process { stopping: stop.clone(), log, recorder: recorder.clone() };
 
         let http = settings.http.clone();
-        let auth = Arc::new(Authorizer::new(settings.auth, runtime.clone(), group.clone(), &settings.data)?);
+        let auth = Authorizer::new(settings.auth, runtime.clone(), group.clone(), &settings.data)?;
+        let auth = Arc::new(auth.with_single_sign_on(settings.oidc.clone().map(OidcProvider::new).transpose()?));
         let api =
             Api::new(connections.clone(), metrics.clone(), peers.clone(), group.clone(), process, http, auth.clone());
         let member_services = add_operator_service(group.routes(), api.ops.clone());
@@ -425,7 +426,8 @@ fn until(end: CancellationToken, work: impl Future<Output = ()> + Send + 'static
 }
 
 /// Returns the background work of authentication as one future: it creates the first admin, applies changes of
-/// permissions to connected clients, and writes the numbers of refused requests to the audit trail.
+/// permissions to connected clients, writes the numbers of refused requests to the audit trail, and fetches the keys of
+/// the provider of single sign-on.
 fn auth_tasks(
     settings: &ServerSettings,
     authorizer: Arc<Authorizer>,
@@ -434,7 +436,12 @@ fn auth_tasks(
     let password = settings.admin_password.as_ref().map(|password| password.reveal().to_owned());
     let first_admin = FirstAdmin { authorizer: authorizer.clone(), dir: settings.data.clone(), password };
     async move {
-        tokio::join!(first_admin.create(), authorizer.clone().follow_changes(connections), authorizer.audit_refusals());
+        tokio::join!(
+            first_admin.create(),
+            authorizer.clone().follow_changes(connections),
+            authorizer.audit_refusals(),
+            authorizer.follow_provider()
+        );
     }
 }
 

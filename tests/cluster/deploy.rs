@@ -196,11 +196,20 @@ fn loaded(file: &str) -> String {
     format!("{settings:?}")
 }
 
-/// Whether a line of the sample names files that must exist when a node starts.
-fn names_a_file(line: &str) -> bool {
-    ["certificates", "peer_certificate", "peer_key", "peer_ca", "encryption_key_file"]
-        .iter()
-        .any(|name| line.starts_with(name))
+/// Whether a line of the sample names files that must exist when a node starts, or a provider of single sign-on.
+fn needs_more(line: &str) -> bool {
+    [
+        "certificates",
+        "peer_certificate",
+        "peer_key",
+        "peer_ca",
+        "encryption_key_file",
+        "oidc_issuer",
+        "oidc_roles ",
+        "oidc_ca",
+    ]
+    .iter()
+    .any(|name| line.starts_with(name))
 }
 
 #[test]
@@ -216,7 +225,7 @@ fn the_sample_file_has_every_setting_with_its_default() {
     assert_eq!(named, flags);
     // These have no default. The sample shows an example.
     let examples = ["advertise", "peer_secret", "peer_previous_secret", "admin_password", "tls"];
-    let is_default = |line: &&str| !names_a_file(line) && !examples.iter().any(|name| line.starts_with(name));
+    let is_default = |line: &&str| !needs_more(line) && !examples.iter().any(|name| line.starts_with(name));
     let defaults: String = sample.lines().filter(is_default).map(|line| format!("{line}\n")).collect();
     assert_eq!(loaded(&defaults), loaded(""));
     let examples: String = sample.lines().filter(|line| !needs_more(line)).map(|line| format!("{line}\n")).collect();
@@ -227,7 +236,7 @@ fn the_sample_file_has_every_setting_with_its_default() {
 fn a_node_accepts_the_settings_files() {
     let data = tempfile::tempdir().expect("a directory");
     let sample = data.path().join("sample.toml").to_string_lossy().into_owned();
-    let settings: Vec<String> = active_sample().lines().filter(|line| !names_a_file(line)).map(str::to_owned).collect();
+    let settings: Vec<String> = active_sample().lines().filter(|line| !needs_more(line)).map(str::to_owned).collect();
     fs::write(&sample, settings.join("\n")).expect("written");
     for file in [sample.as_str(), "deploy/roster.toml"] {
         // With the data of the first node, the second would connect to the address that the sample advertises.

@@ -73,11 +73,11 @@ export class RosterNode {
     return node;
   }
 
-  /** Starts three nodes as a cluster. */
-  static async startCluster(program) {
+  /** Starts three nodes as a cluster. `more` gets the address of the first one, and returns further settings. */
+  static async startCluster(program, more = () => []) {
     const ports = [await freePort(), await freePort(), await freePort()];
     const peers = ports.map((port) => `127.0.0.1:${port}`);
-    const start = (port, place) => RosterNode.start(program, ["--port", String(port), "--peers", peers.join(), "--advertise", peers[place]]);
+    const start = (port, place) => RosterNode.start(program, ["--port", String(port), "--peers", peers.join(), "--advertise", peers[place], ...more(peers[0])]);
     return Promise.all(ports.map(start));
   }
 

@@ -8,6 +8,7 @@ import { workDaily } from "./daily.js";
 import { compareOverviews, rehearse } from "./incidents.js";
 import { PASSWORD, RosterNode } from "./node.js";
 import { migrate } from "./origins.js";
+import { signOn } from "./sign-on.js";
 import { compareSpeed } from "./speed.js";
 import { accessible, DESKTOP, finish, inspect, logInAs, must, openPage, PHONE, scriptErrors, step, TABLET } from "./steps.js";
 
@@ -185,6 +186,7 @@ const PARTS = {
   incidents: () => withNode((node) => rehearse(browser, node, pictures)),
   cluster: () => watchCluster(browser, program, pictures),
   origins: () => migrate(browser, program, pictures),
+  "sign-on": () => signOn(browser, program, pictures),
   empty: () => withNode(async (node) => {
     for (const view of VIEWS) await look(browser, node, "empty", EMPTY_PAGES, view);
   }),

@@ -52,7 +52,7 @@ pub fn token(bytes: &[u8]) -> Option<String> {
     let signature = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &keys.current), signed.as_bytes());
     verify(&keys, &format!("{signed}.{}", BASE64_URL_SAFE_NO_PAD.encode(signature)), NOW)
         .ok()
-        .map(|(session, _)| session.user.into())
+        .map(|(session, _)| session.user.to_string())
 }
 
 /// Decodes `bytes` as a datagram. Returns the number of the acknowledged push, if it is an ack.

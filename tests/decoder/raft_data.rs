@@ -7,10 +7,10 @@ use roster_model::{
     AccessOperation, Action, Address, Amended, AmendedMetadata, Amendment, Audience, Cause, ChangedBy, ClusterMetadata,
     ClusterVersion, CommittedKey, CommittedValue, Config, ConfigAttributes, ConfigFormat, ConfigKey, ConfigOperation,
     Event, EventKind, ExpiredValue, FormerConfig, HealthChecker, HybridTime, Instance, InstanceDiff, InstanceId,
-    Metadata, MetadataOperation, Migration, Namespace, NamespaceOperation, Origin, OriginOperation, OriginSettings,
-    Outcome, Override, Permission, PersistentOperation, Precondition, ProbePace, Proposal, ProposalId, RegistryError,
-    Remote, Requester, RoleMember, Selector, ServiceKey, ServiceMetadata, SiteLink, Switch, TokenKeys, User, ValueCopy,
-    VersionEnd,
+    Logouts, Metadata, MetadataOperation, Migration, Namespace, NamespaceOperation, Origin, OriginOperation,
+    OriginSettings, Outcome, Override, Permission, PersistentOperation, Precondition, ProbePace, Proposal, ProposalId,
+    RegistryError, Remote, Requester, RoleMember, Selector, ServiceKey, ServiceMetadata, SiteLink, Switch, TokenId,
+    TokenKeys, User, ValueCopy, VersionEnd,
 };
 use roster_wire::raft::{decode, decode_command, encode, encode_command};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -175,6 +175,9 @@ fn proposals() -> Vec<Proposal> {
     proposals.extend(config_operations().map(Proposal::Config));
     proposals.extend(origin_operations().map(Proposal::Origin));
     proposals.push(Proposal::ConfirmBackup(5));
+    let logout =
+        AccessOperation::LogOutExternal { name: "https://a#b".into(), token: TokenId { expires: 9, nonce: 1 }, now: 5 };
+    proposals.extend([logout, AccessOperation::AddExternalPermission(permission())].map(Proposal::Access));
     proposals
 }
 
@@ -243,6 +246,9 @@ fn things() -> Vec<CommittedValue> {
     things.extend(origins().map(CommittedValue::Origin));
     things.push(CommittedValue::Copied(Box::new(CommittedKey::User("ann".into())), 7));
     things.push(CommittedValue::LastBackup(5));
+    let mut logouts = Logouts::default();
+    logouts.insert(TokenId { expires: 9, nonce: 1 });
+    things.push(CommittedValue::ExternalLogouts("https://a#b".into(), logouts));
     things
 }
 

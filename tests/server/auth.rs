@@ -12,14 +12,14 @@ use crate::{
     xds,
 };
 
-const ADMIN: &str = "an admin";
+pub const ADMIN: &str = "an admin";
 /// The key of the recorded Nacos servers.
 const RECORDED_KEY: &str = "VGhpc0lzTXlDdXN0b21TZWNyZXRLZXkwMTIzNDU2Nzg5MDEyMzQ1Njc4OQ==";
 /// A token of the recorded Nacos 2.5.1. It has expired, which only its key can tell.
 pub const EXPIRED_TOKEN: &str = "eyJhbGciOiJIUzI1NiJ9.eyJzdWIiOiJuYWNvcyIsImV4cCI6MTc5NTI3MTI1M30.\
                                  BxKRV0LldRAQ1AecadIaKje07ohlcmxGy29G5CjfcA0";
 
-fn auth_on(raw: &mut RawSettings) {
+pub fn auth_on(raw: &mut RawSettings) {
     raw.auth = "on".parse().ok();
     raw.admin_password = ADMIN.parse().ok();
 }

@@ -6,9 +6,9 @@ use roster_wire::RequestType;
 use serde_json::{Value, json};
 
 use crate::{
-    auth::{ask, done, signed, start_as_recorded, user},
+    auth::{ADMIN, ask, auth_on, done, log_in, signed, user},
     openapi::{self, Described},
-    support::{Node, Session, Watch},
+    support::{Issuer, Node, Session, Watch},
 };
 
 /// In all foreign data: in names, addresses, metadata and texts.
@@ -29,13 +29,22 @@ const SPELLINGS: [&[&str]; 3] =
 struct Scene {
     node: Node,
     admin: String,
-    /// Tokens of callers without a permission for foreign data. The last one may use its own.
-    callers: [String; 3],
+    /// Tokens of callers without a permission for any of the data.
+    strangers: [String; 4],
+    /// Tokens of callers who may use their own data: a local user, and an external identity with the same role.
+    owners: [String; 2],
+    _issuer: Issuer,
 }
 
 impl Scene {
     async fn new() -> Self {
-        let (node, admin) = start_as_recorded("an admin").await;
+        let issuer = Issuer::start().await;
+        let node = Node::start_with(|raw| {
+            auth_on(raw);
+            issuer.configure(raw, "owners=of-owner,strangers=of-stranger");
+        })
+        .await;
+        let admin = log_in(&node, "nacos", ADMIN).await;
         for names in FOREIGN {
             plant(&node, &admin, names, MARK).await;
             plant(&node, &admin, [names[0], names[1], MARK], MARK).await;
@@ -48,7 +57,10 @@ impl Scene {
             done(&node, "POST", &format!("/v3/auth/permission?role=of-owner&resource={resource}&action=rw"), &admin)
                 .await;
         }
-        Self { node, admin, callers: [String::new(), stranger, owner] }
+        // The external identities have the name of the local admin.
+        let owners = [owner, log_in(&node, "nacos", &issuer.token("nacos", "owners")).await];
+        let strangers = [String::new(), stranger, issuer.token("nacos", "strangers"), issuer.token("nacos", "guests")];
+        Self { node, admin, strangers, owners, _issuer: issuer }
     }
 
     /// All that the callers must not change.
@@ -168,9 +180,9 @@ async fn no_http_operation_shows_or_changes_foreign_data() {
             shown +=
                 usize::from(leaks(&scene.send(&operation, &request(&operation, FOREIGN[0], None), &scene.admin).await));
         }
-        let [anonymous, stranger, owner] = &scene.callers;
-        let plain = [anonymous, stranger].map(|token| (token, (FOREIGN[0], None)));
-        for (token, (described, others)) in mixes().into_iter().map(|mix| (owner, mix)).chain(plain) {
+        let plain = scene.strangers.iter().map(|token| (token, (FOREIGN[0], None)));
+        let mixed = scene.owners.iter().flat_map(|token| mixes().into_iter().map(move |mix| (token, mix)));
+        for (token, (described, others)) in mixed.chain(plain) {
             let request = request(&operation, described, others);
             let answer = scene.send(&operation, &request, token).await;
             assert!(!leaks(&answer), "{} {request:?}: {answer}", operation.method);
@@ -218,7 +230,7 @@ async fn no_grpc_request_shows_or_changes_foreign_data() {
         }
         found
     };
-    for token in &scene.callers {
+    for token in scene.strangers.iter().chain(&scene.owners) {
         let session = Session::connect(&scene.node).await;
         assert_eq!(leaking(token, &session).await, []);
         assert!(!session.stream.received().iter().any(|push| leaks(&push.body.to_string())));

@@ -38,6 +38,7 @@ mod sdk_configs;
 mod search;
 mod sessions;
 mod settings;
+mod single_sign_on;
 mod support;
 mod tls;
 mod udp;

@@ -101,9 +101,12 @@ async fn rosters_own_api_accepts_its_examples_and_no_other_names() {
     node.stop().await;
 }
 
-/// The operations whose examples fail, because they need another node or registry, or a token. Only their errors are
+/// The operations whose examples fail, because they need another node, a registry, a provider, or a login. Only their errors are
 /// checked here.
 const FAILING_EXAMPLES: &[&str] = &[
+    "POST /roster/v1/access/login",
+    "POST /roster/v1/access/login/device",
+    "POST /roster/v1/access/login/device/token",
     "POST /roster/v1/access/logout",
     "POST /roster/v1/cluster/demote",
     "POST /roster/v1/cluster/leader",

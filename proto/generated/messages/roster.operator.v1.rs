@@ -40,9 +40,9 @@ pub struct ConnectionsRequest {
     /// The main addresses of the nodes that these clients shall connect to, in turn. Empty: the clients choose.
     #[prost(string, repeated, tag = "2")]
     pub targets: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Whether the answer shall have `instances`.
+    /// Whether the answer shall have `instances` and `encryption`, which take longer.
     #[prost(bool, tag = "3")]
-    pub count_instances: bool,
+    pub detailed: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ConnectionsAnswer {
@@ -71,6 +71,21 @@ pub struct ConnectionsAnswer {
     /// The main addresses of the members that the node does not hear.
     #[prost(string, repeated, tag = "9")]
     pub unreachable: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(message, optional, tag = "10")]
+    pub encryption: ::core::option::Option<KeyUsage>,
+}
+/// With which keys the data of a node is encrypted.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct KeyUsage {
+    /// The id of the primary key. Absent if encryption is off.
+    #[prost(string, optional, tag = "1")]
+    pub key: ::core::option::Option<::prost::alloc::string::String>,
+    /// The directories with another key, each with the id of that key. An empty id stands for no encryption.
+    #[prost(map = "string, string", tag = "2")]
+    pub old_data: ::std::collections::HashMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ExplainRequest {
@@ -185,6 +200,9 @@ pub struct ClientsRequest {
     /// Only clients of services that this user may read. Absent if nobody had to log in.
     #[prost(string, optional, tag = "3")]
     pub user: ::core::option::Option<::prost::alloc::string::String>,
+    /// The roles of `user`, if it is an external identity.
+    #[prost(string, repeated, tag = "4")]
+    pub external_roles: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ClientsAnswer {

@@ -127,8 +127,9 @@ impl Context {
         if body.size_hint().lower() > route.body_bytes as u64 {
             return Err(unreadable(route, ParamsError::TooLong(route.body_bytes), this.language()));
         }
-        // No operation for everybody has a JSON body.
-        if let Some(format) = format.filter(|format| *format != BodyFormat::Json || operation.need() != Need::Nothing) {
+        // Of the operations for everybody, only the logins of the native API have a JSON body.
+        let takes_json = operation.need() != Need::Nothing || route.request.is_some();
+        if let Some(format) = format.filter(|format| *format != BodyFormat::Json || takes_json) {
             // Boxed, because most requests have no body, and the future for reading one is large.
             let read = Box::pin(this.read_body(body, format, route.body_bytes)).await;
             read.map_err(|error| unreadable(route, error, this.language()))?;

@@ -9,7 +9,7 @@ use axum::{
     http::StatusCode,
     response::{IntoResponse, Response},
 };
-use roster_auth::{AuthError, PASSWORD_BYTES, PASSWORD_CHARACTERS, PasswordError, TokenError};
+use roster_auth::{AuthError, PASSWORD_BYTES, PASSWORD_CHARACTERS, PasswordError, TokenError, oidc::OidcError};
 use roster_bridge::remote::BridgeError;
 use roster_cluster::raft::GroupError;
 use roster_engine::node::NodeError;
@@ -232,8 +232,13 @@ impl From<AuthError> for ApiError {
         match error {
             AuthError::NoLogin => forbidden(ErrorCode::NotLoggedIn),
             AuthError::Token(TokenError::Invalid) => forbidden(ErrorCode::TokenInvalid),
-            AuthError::Token(TokenError::Expired) => forbidden(ErrorCode::TokenExpired),
+            AuthError::Token(TokenError::Expired) | AuthError::Oidc(OidcError::Expired) => {
+                forbidden(ErrorCode::TokenExpired)
+            }
             AuthError::Denied(user) => forbidden(ErrorCode::PermissionDenied).with("user", user),
+            AuthError::Oidc(OidcError::Off) => Self::not_found(ErrorCode::SingleSignOnOff),
+            AuthError::Oidc(OidcError::Unavailable(_)) => Self::unavailable(error),
+            AuthError::Oidc(_) => forbidden(ErrorCode::SingleSignOnRefused).because(error),
             AuthError::Password(error) => error.into(),
             AuthError::Group(error) => error.into(),
             AuthError::Node(error) => error.into(),

@@ -34,7 +34,7 @@ pub use cors::{WebOrigin, WebOriginError, cors};
 pub use error::overloaded;
 pub(crate) use error::{ApiError, ApiResult, bad_request};
 pub use process::Process;
-use roster_auth::{AuthError, Authorized, Authorizer, PasswordError};
+use roster_auth::{AuthError, Authorized, Authorizer, PasswordError, oidc::OidcError};
 use roster_cluster::{
     peer::{FORWARD_DEADLINE, ForwardedReply, Peers},
     raft::{Consensus, GroupError},
@@ -209,7 +209,10 @@ pub(super) fn json_bytes(body: Bytes) -> Response {
 pub(super) fn status_of(why: &AuthError) -> StatusCode {
     match why {
         AuthError::Password(PasswordError::Length | PasswordError::Short) => StatusCode::BAD_REQUEST,
-        AuthError::Password(_) | AuthError::Group(_) | AuthError::Node(_) => StatusCode::SERVICE_UNAVAILABLE,
-        AuthError::NoLogin | AuthError::Token(_) | AuthError::Denied(_) => StatusCode::FORBIDDEN,
+        AuthError::Password(_)
+        | AuthError::Group(_)
+        | AuthError::Node(_)
+        | AuthError::Oidc(OidcError::Unavailable(_)) => StatusCode::SERVICE_UNAVAILABLE,
+        AuthError::NoLogin | AuthError::Token(_) | AuthError::Denied(_) | AuthError::Oidc(_) => StatusCode::FORBIDDEN,
     }
 }

@@ -14,7 +14,7 @@ use roster_model::{
     limits,
 };
 use roster_schema::{
-    AccountList, CHANGED, ChangeResponse, CreateUserRequest, ErrorCode, FirstAdminRequest, GrantRequest,
+    AccountList, CHANGED, ChangeResponse, CreateUserRequest, ErrorCode, ExternalRole, FirstAdminRequest, GrantRequest,
     PasswordRequest, RoleAssignment, RolePermission,
 };
 
@@ -70,10 +70,18 @@ pub(super) async fn list(context: &Context) -> ApiResult<AccountList> {
         resource: resource.as_str().into(),
         action: action.text().into(),
     };
+    let external_roles = context.api.authorizer.single_sign_on().into_iter().flat_map(|oidc| {
+        oidc.roles.iter().map(|one| ExternalRole {
+            role: one.role.clone(),
+            claim: (&oidc.roles_claim).into(),
+            value: one.value.clone(),
+        })
+    });
     Ok(AccountList {
         users: rules.users().cloned().collect(),
         roles: rules.members().map(assignment).collect(),
         permissions: rules.permissions().map(permission).collect(),
+        external_roles: external_roles.collect(),
     })
 }
 
@@ -120,7 +128,7 @@ pub(super) async fn remove_role(context: &Context) -> ApiResult<ChangeResponse> 
 
 /// `POST /roster/v1/access/permissions`: lets the users of a role do something.
 pub(super) async fn add_permission(context: &Context, asked: RolePermission) -> ApiResult<ChangeResponse> {
-    context.change_access(AccessOperation::AddPermission(permission(asked)?)).await
+    context.change_access(context.api.authorizer.add_permission(permission(asked)?)).await
 }
 
 /// `DELETE /roster/v1/access/permissions?role=&resource=&action=`: takes a permission from a role.

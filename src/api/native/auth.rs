@@ -1,11 +1,12 @@
-//! Roster's own operations on access: refusals, the audit trail, logouts, and the key for tokens.
+//! Roster's own operations on access: refusals, the audit trail, logins, logouts, and the key for tokens.
 
 use base64::{Engine, prelude::BASE64_STANDARD};
-use roster_auth::{Authorizer, KEY_BYTES, audit::AuditFilter};
-use roster_engine::acl::Session;
-use roster_model::AccessOperation;
+use roster_auth::{Authorizer, IssuedToken, KEY_BYTES, audit::AuditFilter, oidc::DevicePoll};
 use roster_ops::audit::AuditReport;
-use roster_schema::{ChangeResponse, ErrorCode, LogoutResponse, RefusedRequests, TokenKeyRequest};
+use roster_schema::{
+    ChangeResponse, DeviceLogin, DevicePollRequest, DevicePollResponse, ErrorCode, LoginRequest, LoginResponse,
+    LogoutResponse, RefusedRequests, TokenKeyRequest,
+};
 
 use crate::http::{ApiError, ApiResult, bad_request, context::Context};
 
@@ -61,9 +62,41 @@ pub(crate) async fn change_key(context: &Context, asked: TokenKeyRequest) -> Api
 /// `POST /roster/v1/access/logout`: revokes the request's token on all nodes, through Raft. Fails with status 409 if
 /// the request was not authenticated by a token.
 pub(crate) async fn log_out(context: &Context) -> ApiResult<LogoutResponse> {
-    let Some(Session { user, token: Some((token, _)), .. }) = context.principal.session() else {
+    let Some(logout) = context.principal.session().and_then(|session| context.api.authorizer.log_out(session)) else {
         return Err(ApiError::conflict(ErrorCode::Conflict).because("this request was not authorized by a token"));
     };
-    context.change_access(AccessOperation::LogOut(user.clone(), *token)).await?;
+    context.change_access(logout).await?;
     Ok(LogoutResponse { logged_out: true })
+}
+
+fn login_response(IssuedToken { token, user, lifetime, .. }: IssuedToken) -> LoginResponse {
+    LoginResponse { token, user, expires_in: lifetime }
+}
+
+/// `POST /roster/v1/access/login`: checks a password, and returns a token. Unlike the login of Nacos, a wrong password
+/// is an error even while authentication is off.
+pub(crate) async fn log_in(context: &Context, asked: LoginRequest) -> ApiResult<LoginResponse> {
+    Ok(login_response(context.api.authorizer.log_in(&asked.user, &asked.password, &context.principal).await?))
+}
+
+/// `POST /roster/v1/access/login/device`: begins a sign-in at the provider of single sign-on.
+pub(crate) async fn begin_device_login(context: &Context) -> ApiResult<DeviceLogin> {
+    let begun = context.api.authorizer.begin_device_login(&context.principal).await?;
+    let page = begun.verification_uri_complete().map_or(&**begun.verification_uri(), |with_code| with_code.secret());
+    Ok(DeviceLogin {
+        device_code: begun.device_code().secret().clone(),
+        user_code: begun.user_code().secret().clone(),
+        verification_uri: page.clone(),
+        interval: begun.interval().as_secs(),
+        expires_in: begun.expires_in().as_secs(),
+    })
+}
+
+/// `POST /roster/v1/access/login/device/token`: asks the provider whether that sign-in is complete.
+pub(crate) async fn poll_device_login(context: &Context, asked: DevicePollRequest) -> ApiResult<DevicePollResponse> {
+    Ok(match context.api.authorizer.poll_device_login(&asked.device_code, &context.principal).await? {
+        DevicePoll::Pending => DevicePollResponse { login: None, slow_down: false },
+        DevicePoll::SlowDown => DevicePollResponse { login: None, slow_down: true },
+        DevicePoll::Done(token) => DevicePollResponse { login: Some(login_response(token)), slow_down: false },
+    })
 }

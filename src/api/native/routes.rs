@@ -64,6 +64,9 @@ const RESOURCE: Param = Param::text("resource", "dev:*:*", "What the permission 
 const NAMESPACE_ID: Param = Param::text("id", "staging", "Id of the namespace.").required();
 const KIND: Param = Param::text("operation", "updateService", "Name of an operation.");
 
+/// Limit for the bodies that anybody may send.
+const LOGIN_BYTES: usize = 32 * 1024;
+
 /// Builds the route of one entry of [`routes!`]. Its input is either the parameters in the query, or the type of the
 /// JSON body, which the handler gets as its second argument.
 macro_rules! route {
@@ -197,6 +200,10 @@ routes! {
     Get "/access/refusals" ListRefusals auth::refusals, [] => Vec<RefusedRequests>, while_loading: true;
     Get "/access/audit" ListChanges auth::changes, [TARGET, USER, KIND, WITHIN, LIMIT] => AuditReport, while_loading: true;
     Post "/access/key" ChangeTokenKey auth::change_key, TokenKeyRequest => ChangeResponse, while_loading: true;
+    Post "/access/login" Login auth::log_in, LoginRequest => LoginResponse, while_loading: true, body_bytes: LOGIN_BYTES;
+    Post "/access/login/device" BeginDeviceLogin auth::begin_device_login, [] => DeviceLogin, while_loading: true;
+    Post "/access/login/device/token" PollDeviceLogin auth::poll_device_login, DevicePollRequest => DevicePollResponse,
+        while_loading: true, body_bytes: LOGIN_BYTES;
     Post "/access/logout" Logout auth::log_out, [] => LogoutResponse, while_loading: true;
     Get "/openapi.json" GetDescription openapi::serve, [] => RawResponse, while_loading: true;
 }

@@ -142,7 +142,7 @@ impl Xds {
         served.map_err(|_| Status::unavailable("this node stops"))?;
         self.group.recovered().await;
         let principal =
-            authorization::watcher(&self.source.authorizer, request.metadata().as_ref(), request.extensions())?;
+            authorization::watcher(&self.source.authorizer, request.metadata().as_ref(), request.extensions()).await?;
         let permit = self.streams.take(principal.party(), 1);
         let permit = permit.ok_or_else(|| Status::resource_exhausted("this caller has too many streams for xDS"))?;
         let open = StreamGuard::new(names::XDS_STREAMS, permit, runtime);

@@ -49,7 +49,7 @@ struct BeatInfo<'a> {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct LoginResponse {
+struct NacosLoginResponse {
     access_token: String,
 }
 
@@ -160,7 +160,7 @@ pub(crate) fn login(user: &str, password: &str) -> HttpRequest {
 
 /// Reads the token from the answer to a login.
 pub fn token(body: &[u8]) -> Result<String, CallError> {
-    let login = serde_json::from_slice::<LoginResponse>(body);
+    let login = serde_json::from_slice::<NacosLoginResponse>(body);
     login.map(|login| login.access_token).map_err(|error| CallError::Wrong(format!("cannot parse a login: {error}")))
 }
 

@@ -5,5 +5,5 @@ mod rules;
 mod target;
 
 pub use operation::{Need, OperationId, Scope};
-pub use rules::{AccessRules, Session, Visibility};
+pub use rules::{AccessRules, Account, ExternalIdentity, Session, Visibility};
 pub use target::{AccessTarget, Protected, ResourcePath};

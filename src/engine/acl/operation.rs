@@ -261,6 +261,10 @@ operations! {
     BalanceConnections "balanceConnections" Admin, Audited;
     /// Checks a user name and a password, and returns a token.
     Login "login" Nothing;
+    /// Begins a sign-in at the provider of single sign-on, for a program without a browser.
+    BeginDeviceLogin "beginDeviceLogin" Nothing;
+    /// Asks whether that sign-in is complete, and then returns a token.
+    PollDeviceLogin "pollDeviceLogin" Nothing;
     /// Ends the token of the request, on all nodes.
     Logout "logout" OwnAccount;
     /// Lists the addresses of all nodes, for clients that look for one.

@@ -1,17 +1,69 @@
 //! The users, roles, permissions and token keys that Raft committed.
 
-use std::sync::Arc;
+use std::{fmt, sync::Arc};
 
 use compact_str::CompactString;
 use imbl::{OrdMap, OrdSet};
 use roster_model::{
-    ADMIN_ROLE, Action, CommittedChange, CommittedKey, CommittedValue, Fingerprint, Permission, ResourceKind,
+    ADMIN_ROLE, Action, CommittedChange, CommittedKey, CommittedValue, Fingerprint, Logouts, Permission, ResourceKind,
     RoleMember, TokenId, TokenKeys, User,
 };
 use roster_wire::raft::encode;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::acl::{AccessTarget, Need, OperationId, Protected, ResourcePath};
+
+/// Whom permissions are checked for. A local user and an external identity are never the same, whatever their names.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Account {
+    /// The user with this name. Its roles are in the [`AccessRules`].
+    Local(CompactString),
+    /// Somebody whom the provider of single sign-on vouches for.
+    External(Arc<ExternalIdentity>),
+}
+
+/// A person or a program that has no user in Roster.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ExternalIdentity {
+    /// The issuer and the subject, such as `https://login.example.com#ann`.
+    pub name: CompactString,
+    /// The roles that followed from its claims when it signed in.
+    pub roles: OrdSet<CompactString>,
+}
+
+impl Account {
+    /// The account with this name: an external one if `external_roles` are given, and otherwise a local user. Tokens
+    /// and messages between nodes carry an account in this form.
+    pub fn new(name: CompactString, external_roles: Vec<CompactString>) -> Self {
+        if external_roles.is_empty() {
+            Self::Local(name)
+        } else {
+            Self::External(Arc::new(ExternalIdentity { name, roles: external_roles.into_iter().collect() }))
+        }
+    }
+
+    /// The name for records and messages. It is not for deciding about permissions.
+    pub fn name(&self) -> &CompactString {
+        match self {
+            Self::Local(name) => name,
+            Self::External(identity) => &identity.name,
+        }
+    }
+
+    /// The roles of an external identity, of which it has at least one. Empty for a local user.
+    pub fn external_roles(&self) -> Vec<CompactString> {
+        match self {
+            Self::Local(_) => Vec::new(),
+            Self::External(identity) => identity.roles.iter().cloned().collect(),
+        }
+    }
+}
+
+impl fmt::Display for Account {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.name().fmt(out)
+    }
+}
 
 /// Which services somebody may see.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -20,7 +72,7 @@ pub enum Visibility {
     #[default]
     Nothing,
     /// Those that this user may read.
-    User(CompactString),
+    User(Account),
     /// All, because no permissions are needed.
     Everything,
 }
@@ -28,9 +80,10 @@ pub enum Visibility {
 /// A login that was valid when it was checked. `AccessRules::is_valid` says whether it still is.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Session {
-    /// Name of the user.
-    pub user: CompactString,
-    /// Fingerprint of the user's password hash at the login. `None` for a token of Nacos.
+    /// Who has logged in.
+    pub user: Account,
+    /// Fingerprint of the user's password hash at the login. `None` for a token of Nacos, and for an external
+    /// identity.
     pub password: Option<u64>,
     /// The token, and the fingerprint of its key. `None` if the request had the password.
     pub token: Option<(TokenId, u64)>,
@@ -54,6 +107,7 @@ pub struct AccessRules {
     roles: OrdMap<CompactString, OrdSet<CompactString>>,
     permissions: OrdMap<CompactString, OrdSet<Permission>>,
     keys: Option<Arc<TokenKeys>>,
+    external_logouts: OrdMap<CompactString, Logouts>,
 }
 
 impl AccessRules {
@@ -89,6 +143,12 @@ impl AccessRules {
                 Arc::make_mut(self).keys = Some(Arc::new(keys.clone()));
             }
             CommittedChange::Gone(CommittedKey::TokenKeys) => Arc::make_mut(self).keys = None,
+            CommittedChange::Put(CommittedValue::ExternalLogouts(name, logouts)) => {
+                Arc::make_mut(self).external_logouts.insert(name.clone(), logouts.clone());
+            }
+            CommittedChange::Gone(CommittedKey::ExternalLogouts(name)) => {
+                Arc::make_mut(self).external_logouts.remove(name);
+            }
             _ => return false,
         }
         true
@@ -102,16 +162,31 @@ impl AccessRules {
     /// Whether a session is still valid. It ends when its user is deleted, the password changes, the key of its token
     /// is dropped, or it is logged out.
     pub fn is_valid(&self, session: &Session) -> bool {
-        let Some(user) = self.users.get(&session.user) else { return false };
-        let has_password = match session.password {
-            Some(password) => password == Session::fingerprint(&user.password),
-            None => self.keys.as_ref().is_some_and(|keys| !keys.changed_users.contains(&user.name)),
+        let logouts = match &session.user {
+            Account::External(identity) => self.external_logouts.get(&identity.name),
+            Account::Local(name) => {
+                let has_password = |user: &&Arc<User>| match session.password {
+                    Some(password) => password == Session::fingerprint(&user.password),
+                    None => self.keys.as_ref().is_some_and(|keys| !keys.changed_users.contains(name)),
+                };
+                let Some(user) = self.users.get(name).filter(has_password) else { return false };
+                Some(&user.logouts)
+            }
         };
         let mut keys =
             self.keys.iter().flat_map(|keys| keys.previous.iter().map(|(key, _)| key).chain([&keys.current]));
-        let is_live =
-            |(token, key)| !user.has_logged_out(&token) && keys.any(|known| Session::fingerprint(known) == key);
-        has_password && session.token.is_none_or(is_live)
+        session.token.is_none_or(|(token, key)| {
+            logouts.is_none_or(|logouts| !logouts.contains(&token))
+                // Only a token of the provider can exist before the first key.
+ && (self.keys.is_none() || keys.any(|known| Session::fingerprint(known) == key))
+        })
+    }
+
+    fn roles_of<'a>(&'a self, user: &'a Account) -> Option<&'a OrdSet<CompactString>> {
+        match user {
+            Account::Local(name) => self.roles.get(name),
+            Account::External(identity) => Some(&identity.roles),
+        }
     }
 
     /// Whether a caller with this visibility may read a service or config.
@@ -145,17 +220,17 @@ impl AccessRules {
 
     /// Whether a user has the same roles and permissions in these rules and in `other`. If not, the user's open
     /// connections and watches must be checked again.
-    pub fn has_same(&self, other: &Self, user: &str) -> bool {
-        let roles = (self.roles.get(user), other.roles.get(user));
+    pub fn has_same(&self, other: &Self, user: &Account) -> bool {
+        let roles = (self.roles_of(user), other.roles_of(user));
         let is_same = |role| self.permissions.get(role) == other.permissions.get(role);
         roles.0 == roles.1 && roles.0.into_iter().flatten().all(is_same)
     }
 
     /// A hash of the user's roles and their permissions, the same on all nodes. Watches mask their revisions with it,
     /// so that a watch cannot be resumed after the user's permissions have changed.
-    pub fn fingerprint(&self, user: &str) -> u64 {
+    pub fn fingerprint(&self, user: &Account) -> u64 {
         let mut hash = Fingerprint::default();
-        for role in self.roles.get(user).into_iter().flatten() {
+        for role in self.roles_of(user).into_iter().flatten() {
             hash.text(role);
             for permission in self.permissions.get(role).into_iter().flatten() {
                 hash.bytes(&encode(permission));
@@ -165,8 +240,8 @@ impl AccessRules {
     }
 
     /// Whether the user may do everything.
-    pub fn is_admin(&self, user: &str) -> bool {
-        self.roles.get(user).is_some_and(|roles| roles.contains(ADMIN_ROLE))
+    pub fn is_admin(&self, user: &Account) -> bool {
+        self.roles_of(user).is_some_and(|roles| roles.contains(ADMIN_ROLE))
     }
 
     /// Whether any user has the admin role.
@@ -176,7 +251,7 @@ impl AccessRules {
 
     /// Whether a user may perform an operation on a target. Admins may do everything. An operation that needs at most a
     /// login still needs read permission if the target is services or configs. Does not authenticate the user.
-    pub fn allows(&self, user: &str, operation: OperationId, target: &AccessTarget) -> bool {
+    pub fn allows(&self, user: &Account, operation: OperationId, target: &AccessTarget) -> bool {
         let permits = |action| match target {
             AccessTarget::Services(place) => self.permits(user, action, ResourceKind::Services, place),
             AccessTarget::Configs(place) => self.permits(user, action, ResourceKind::Configs, place),
@@ -184,11 +259,18 @@ impl AccessRules {
         };
         let is_allowed = match operation.need() {
             Need::Nothing | Need::Login => match target {
-                AccessTarget::Server => self.users.contains_key(user),
+                AccessTarget::Server => match user {
+                    Account::Local(name) => self.users.contains_key(name),
+                    Account::External(_) => true,
+                },
                 _ => permits(Action::Read),
             },
             Need::Admin => false,
-            Need::OwnAccount => matches!(target, AccessTarget::Account(name) if name == user),
+            // An external identity has no password. A local user of the same name is somebody else.
+            Need::OwnAccount => {
+                matches!(target, AccessTarget::Account(name) if name == user.name())
+                    && (matches!(user, Account::Local(_)) || operation == OperationId::Logout)
+            }
             Need::Read(_) => permits(Action::Read),
             Need::Write(_) => permits(Action::Write),
         };
@@ -196,7 +278,7 @@ impl AccessRules {
     }
 
     /// Whether a role of the user has a permission for this action on this resource. Makes no exception for admins.
-    fn permits(&self, user: &str, action: Action, kind: ResourceKind, place: &ResourcePath) -> bool {
+    fn permits(&self, user: &Account, action: Action, kind: ResourceKind, place: &ResourcePath) -> bool {
         let permits = |permission: &Permission| {
             permission.action.includes(action)
                 && permission.resource.contains(kind, &place.namespace, &place.group, &place.name)
@@ -205,14 +287,18 @@ impl AccessRules {
     }
 
     /// The permissions of all roles of a user.
-    pub fn permissions_of(&self, user: &str) -> impl Iterator<Item = &Permission> {
-        self.roles.get(user).into_iter().flatten().filter_map(|role| self.permissions.get(role)).flatten()
+    pub fn permissions_of<'a>(&'a self, user: &'a Account) -> impl Iterator<Item = &'a Permission> {
+        self.roles_of(user).into_iter().flatten().filter_map(|role| self.permissions.get(role)).flatten()
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn local(name: &str) -> Account {
+        Account::Local(name.into())
+    }
 
     fn rules() -> Arc<AccessRules> {
         let mut rules = Arc::new(AccessRules::default());
@@ -257,14 +343,17 @@ mod tests {
     fn the_permissions_of_all_roles_add_up() {
         let rules = rules();
         let (read, write) = (OperationId::ListInstances, OperationId::RegisterInstance);
-        assert!(rules.allows("ann", read, &place("other")) && rules.allows("ann", write, &place("shop")));
-        assert!(!rules.allows("ann", write, &place("other")));
-        assert!(!rules.allows("ann", read, &AccessTarget::Services(ResourcePath::everything())));
-        assert!(!rules.allows("bob", read, &place("shop")));
-        assert!(rules.allows("root", write, &place("shop")));
+        assert!(
+            rules.allows(&local("ann"), read, &place("other")) && rules.allows(&local("ann"), write, &place("shop"))
+        );
+        assert!(!rules.allows(&local("ann"), write, &place("other")));
+        assert!(!rules.allows(&local("ann"), read, &AccessTarget::Services(ResourcePath::everything())));
+        assert!(!rules.allows(&local("bob"), read, &place("shop")));
+        assert!(rules.allows(&local("root"), write, &place("shop")));
         let login = OperationId::GetCluster;
         assert!(
-            rules.allows("ann", login, &AccessTarget::Server) && !rules.allows("bob", login, &AccessTarget::Server)
+            rules.allows(&local("ann"), login, &AccessTarget::Server)
+                && !rules.allows(&local("bob"), login, &AccessTarget::Server)
         );
     }
 
@@ -272,11 +361,22 @@ mod tests {
     fn only_admins_manage_the_accounts_of_others() {
         let rules = rules();
         let account = |name: &str| AccessTarget::Account(name.into());
-        assert!(!rules.allows("ann", OperationId::CreateUser, &account("ann")));
-        assert!(rules.allows("ann", OperationId::SetPassword, &account("ann")));
-        assert!(!rules.allows("ann", OperationId::SetPassword, &account("bob")));
-        assert!(rules.allows("root", OperationId::SetPassword, &account("bob")));
-        assert!(rules.allows("root", OperationId::CreateUser, &account("bob")));
+        assert!(!rules.allows(&local("ann"), OperationId::CreateUser, &account("ann")));
+        assert!(rules.allows(&local("ann"), OperationId::SetPassword, &account("ann")));
+        assert!(!rules.allows(&local("ann"), OperationId::SetPassword, &account("bob")));
+        assert!(rules.allows(&local("root"), OperationId::SetPassword, &account("bob")));
+        assert!(rules.allows(&local("root"), OperationId::CreateUser, &account("bob")));
+    }
+
+    #[test]
+    fn an_external_identity_has_only_its_own_roles() {
+        let rules = rules();
+        let external = |name: &str| Account::new(name.into(), vec!["viewers".into()]);
+        assert!(rules.allows(&external("bob"), OperationId::ListInstances, &place("shop")));
+        for name in ["ann", "root"] {
+            assert!(!rules.allows(&external(name), OperationId::RegisterInstance, &place("shop")));
+            assert!(!rules.allows(&external(name), OperationId::SetPassword, &AccessTarget::Account(name.into())));
+        }
     }
 
     #[test]
@@ -284,7 +384,7 @@ mod tests {
         let mut rules = rules();
         let member = RoleMember { role: "shop".into(), user: "ann".into() };
         rules.change(&CommittedChange::Gone(CommittedKey::RoleMember(member)));
-        assert!(!rules.allows("ann", OperationId::RegisterInstance, &place("shop")));
+        assert!(!rules.allows(&local("ann"), OperationId::RegisterInstance, &place("shop")));
         assert_eq!(rules.members().count(), 2);
     }
 }

@@ -135,7 +135,9 @@ impl Protected for Proposal {
             Self::Config(operation) => operation.key().target(),
             Self::Requested(_, change) => change.target(),
             Self::Access(AccessOperation::SetPassword(user)) => AccessTarget::Account(user.name.clone()),
-            Self::Access(AccessOperation::LogOut(user, _)) => AccessTarget::Account(user.clone()),
+            Self::Access(AccessOperation::LogOut(user, _) | AccessOperation::LogOutExternal { name: user, .. }) => {
+                AccessTarget::Account(user.clone())
+            }
             Self::Access(_)
             | Self::Namespace(_)
             | Self::Switch(_)

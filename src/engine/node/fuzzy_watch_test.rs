@@ -13,7 +13,7 @@ use roster_model::{
 
 use super::*;
 use crate::{
-    acl::Visibility,
+    acl::{Account, Visibility},
     push::{FuzzyUpdate, Push, PushContent},
 };
 
@@ -74,8 +74,10 @@ impl Scene {
         let (client, pattern) = (client(number), pattern.clone());
         self.handle(Input::Connect(client.clone(), Attributes::default()));
         let known = self.seen.entry(client.clone()).or_default().entry(pattern.clone()).or_default().clone();
-        let (visibility, initial) =
-            (user.map_or(Visibility::Everything, |user| Visibility::User(user.into())), known.is_empty());
+        let (visibility, initial) = (
+            user.map_or(Visibility::Everything, |user| Visibility::User(Account::Local(user.into()))),
+            known.is_empty(),
+        );
         self.handle(Input::FuzzyWatch { client: client.clone(), pattern: pattern.clone(), visibility, initial });
         let all: BTreeSet<_> = self.node.reader().complete().expect("complete").matching(&pattern).collect();
         let gone = known.iter().filter(|service| !all.contains(*service)).cloned();
@@ -253,7 +255,8 @@ fn a_client_has_a_limit_of_its_own() {
 fn one_user_cannot_take_all_patterns() {
     let Scene { mut node, now, .. } = Scene::new();
     let mut watch = |user: &str, number: usize| {
-        let (client, visibility) = (client(number / limits::PATTERNS_PER_CLIENT), Visibility::User(user.into()));
+        let (client, visibility) =
+            (client(number / limits::PATTERNS_PER_CLIENT), Visibility::User(Account::Local(user.into())));
         let pattern = Arc::new(NamePattern::new(ResourceKind::Services, &format!("public>>*>>{number}")));
         node.handle(now, Input::Connect(client.clone(), Attributes::default())).expect("never refused");
         node.handle(now, Input::FuzzyWatch { client, pattern, visibility, initial: true }).is_ok()

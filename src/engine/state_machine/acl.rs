@@ -2,8 +2,8 @@
 
 use compact_str::CompactString;
 use roster_model::{
-    ADMIN_ROLE, AccessError, AccessOperation, CommittedKey, CommittedValue, Millis, Outcome, Permission, RegistryError,
-    RoleMember, TokenKeys, User, limits,
+    ADMIN_ROLE, AccessError, AccessOperation, CommittedKey, CommittedValue, Logouts, Millis, Outcome, Permission,
+    RegistryError, RoleMember, TokenId, TokenKeys, User, limits,
 };
 
 use crate::state_machine::apply::Edit;
@@ -38,9 +38,6 @@ impl Edit<'_> {
             AccessOperation::LogOut(name, token) => {
                 let mut user = self.require_user(&name)?;
                 user.logouts.insert(token);
-                if user.logouts.len() > limits::LOGOUTS {
-                    user.logouts.pop_first();
-                }
                 self.put(CommittedValue::User(user));
             }
             AccessOperation::DeleteUser(name) => self.delete_user(name)?,
@@ -54,7 +51,14 @@ impl Edit<'_> {
                 self.put(CommittedValue::RoleMember(member));
             }
             AccessOperation::RemoveRole(role, user) => self.remove_role(&role, user.as_deref())?,
-            AccessOperation::AddPermission(permission) => self.add_permission(permission)?,
+            AccessOperation::AddPermission(permission) if self.users_with(&permission.role).next().is_none() => {
+                return Err(AccessError::NoRole(permission.role));
+            }
+            AccessOperation::AddPermission(permission) | AccessOperation::AddExternalPermission(permission) => {
+                self.require_room(CommittedKey::Permission(Permission::default()))?;
+                self.put(CommittedValue::Permission(permission));
+            }
+            AccessOperation::LogOutExternal { name, token, now } => self.log_out_external(name, token, now),
             AccessOperation::RemovePermission(permission) => self.remove(CommittedKey::Permission(permission)),
             AccessOperation::FirstKey(key) => {
                 if self.state.get(&CommittedKey::TokenKeys).is_none() {
@@ -112,14 +116,21 @@ impl Edit<'_> {
         Ok(())
     }
 
-    /// Adds a permission to a role. Fails if no user has the role, or there are too many permissions.
-    fn add_permission(&mut self, permission: Permission) -> Result<(), AccessError> {
-        if self.users_with(&permission.role).next().is_none() {
-            return Err(AccessError::NoRole(permission.role));
+    /// Records a logout of an external identity. Unlike a user, such an identity is never deleted, so this also removes
+    /// the records whose tokens have expired at `now`.
+    fn log_out_external(&mut self, name: CompactString, token: TokenId, now: Millis) {
+        let logouts_of = |key: &CommittedKey| match self.state.get(key) {
+            Some(CommittedValue::ExternalLogouts(_, logouts)) => logouts,
+            _ => Logouts::default(),
+        };
+        let mut own = logouts_of(&CommittedKey::ExternalLogouts(name.clone()));
+        let all = self.state.keys_like(CommittedKey::ExternalLogouts("".into()));
+        let expired: Vec<_> = all.filter(|key| logouts_of(key).have_expired(now)).cloned().collect();
+        for key in expired {
+            self.remove(key);
         }
-        self.require_room(CommittedKey::Permission(Permission::default()))?;
-        self.put(CommittedValue::Permission(permission));
-        Ok(())
+        own.insert(token);
+        self.put(CommittedValue::ExternalLogouts(name, own));
     }
 
     /// Rotates the key that signs tokens. Earlier keys stay valid until `until` at the latest. Those that have expired

@@ -5,3 +5,20 @@ refused = refused: { $asked }
 failed-or-unknown = failed, or unknown: { $asked }
 no-visible-change = no visible change: { $asked }
 nothing = nothing
+
+## Single sign-on. Nacos clients show the errors about tokens, so these begin like those of Nacos.
+
+oidc-off = Single sign-on is not configured on this node.
+oidc-unavailable = The provider of single sign-on cannot be used now: { $why }
+oidc-unsupported = The provider of single sign-on does not offer this way to sign in.
+oidc-refused = The provider of single sign-on has refused the sign-in: { $why }
+oidc-unsigned = token invalid! It is not a JWT that the provider has signed with a public key.
+oidc-wrong-signature = token invalid! Its signature matches no key of the provider.
+oidc-wrong-issuer = token invalid! Its issuer is not the one in oidc_issuer.
+oidc-wrong-audience = token invalid! Its audience is not Roster. Check oidc_client_id and oidc_audiences.
+oidc-expired = token expired! Get a new one from the provider.
+oidc-not-yet-valid = token invalid! It is not valid yet. Check the clocks.
+oidc-invalid-claim = token invalid! Its claim { $claim } is missing or wrong.
+oidc-wrong-state = This browser has not begun this sign-in, or it took too long (wrong state). Sign in again.
+oidc-wrong-nonce = The provider's token belongs to another sign-in (wrong nonce). Sign in again.
+oidc-no-role = { $name } has no role in Roster. Ask an admin to map one of its groups in oidc_roles.

@@ -5,3 +5,20 @@ refused = 被拒绝：{ $asked }
 failed-or-unknown = 失败或结果未知：{ $asked }
 no-visible-change = 没有可见的变化：{ $asked }
 nothing = 无
+
+## Single sign-on. Nacos clients show the errors about tokens, so these begin like those of Nacos.
+
+oidc-off = 此节点没有配置单点登录。
+oidc-unavailable = 暂时无法使用单点登录的身份提供方：{ $why }
+oidc-unsupported = 身份提供方不支持这种登录方式。
+oidc-refused = 身份提供方拒绝了此次登录：{ $why }
+oidc-unsigned = 令牌无效：它不是身份提供方用非对称密钥签名的 JWT。
+oidc-wrong-signature = 令牌无效：签名与身份提供方的所有密钥都不匹配。
+oidc-wrong-issuer = 令牌无效：签发者不是 oidc_issuer 中配置的签发者。
+oidc-wrong-audience = 令牌无效：受众不是 Roster。请检查 oidc_client_id 和 oidc_audiences。
+oidc-expired = 令牌已过期，请向身份提供方获取新令牌。
+oidc-not-yet-valid = 令牌尚未生效，请检查时钟。
+oidc-invalid-claim = 令牌无效：声明 { $claim } 缺失或有误。
+oidc-wrong-state = 此次登录不是由这个浏览器发起的，或者已经超时（state 不匹配）。请重新登录。
+oidc-wrong-nonce = 身份提供方的令牌属于另一次登录（nonce 不匹配）。请重新登录。
+oidc-no-role = { $name } 在 Roster 中没有角色。请让管理员在 oidc_roles 中映射它所在的组。

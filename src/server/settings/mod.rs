@@ -62,6 +62,8 @@ pub struct ServerSettings {
     pub raft: raft::RaftSettings,
     /// Whether requests need permissions.
     pub auth: auth::AuthMode,
+    /// Single sign-on, if it is on.
+    pub oidc: Option<auth::oidc::OidcSettings>,
     /// The password of the first admin. Without one it is random.
     pub admin_password: Option<SecretSetting>,
     /// The flight recorder, if it is on.

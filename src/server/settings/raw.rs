@@ -16,7 +16,10 @@ use roster_api::{
     dns::{DnsSettings, ZoneName},
     http::{self, WebOrigin},
 };
-use roster_auth::AuthMode;
+use roster_auth::{
+    AuthMode,
+    oidc::{ClientSecret, OidcSettings, RoleMapping, SecureUrl},
+};
 use roster_bridge::KubernetesScope;
 use roster_cluster::{encryption::KeyRing, raft};
 use roster_engine::{configs::ConfigLimits, distro::LeaseSettings, membership::MemberSettings, node, push, registry};
@@ -143,6 +146,26 @@ settings! {
     peer_previous_secret: OptionalSetting<SecretSetting> = OptionalSetting(None);
     /// While certificates are introduced: also accept nodes without one that know the secret [default: false]
     peer_tls_optional: bool = false;
+
+    [Some("Single sign-on")]
+    /// URL of an OpenID Connect provider, exactly as its tokens name it; turns on single sign-on [default: none]
+    oidc_issuer: OptionalSetting<SecureUrl> = OptionalSetting(None);
+    /// Client id of Roster at the provider [default: roster]
+    oidc_client_id: String = "roster".to_owned();
+    /// Client secret; use ROSTER_OIDC_CLIENT_SECRET or the file [default: none, for a public client]
+    oidc_client_secret: OptionalSetting<SecretSetting> = OptionalSetting(None);
+    /// URL at which browsers reach the console, such as that of a proxy; the console needs it for single sign-on [default: none]
+    oidc_console_url: OptionalSetting<SecureUrl> = OptionalSetting(None);
+    /// Which value of the roles claim gives which role, such as platform=ROLE_ADMIN,shop-team=shop [default: none]
+    oidc_roles: ListSetting<RoleMapping> = ListSetting::default();
+    /// Claim with the groups of a person or a program; a dot leads into an object [default: groups]
+    oidc_roles_claim: String = "groups".to_owned();
+    /// Scopes that a sign-in asks for besides openid, separated by commas [default: none]
+    oidc_scopes: ListSetting<String> = ListSetting::default();
+    /// Audiences that the tokens of programs may have, separated by commas [default: oidc_client_id]
+    oidc_audiences: ListSetting<String> = ListSetting::default();
+    /// PEM file with the CA of the provider's certificate [default: the CAs that this machine trusts]
+    oidc_ca: OptionalSetting<PathBuf> = OptionalSetting(None);
 
     [Some("Cluster")]
     /// With join: join as a non-voter, which serves clients but does not count towards the quorum [default: false]
@@ -305,7 +328,8 @@ impl RawSettings {
         let cluster = complete.cluster().map_err(refused)?;
         let dns = complete.dns().map_err(refused)?;
         let encryption_keys = complete.encryption_keys().map_err(refused)?;
-        Ok(ServerSettings { dns, encryption_keys, ..complete.into_settings(tls, cluster) })
+        let oidc = complete.oidc().map_err(refused)?;
+        Ok(ServerSettings { dns, encryption_keys, oidc, ..complete.into_settings(tls, cluster) })
     }
 }
 
@@ -454,6 +478,43 @@ impl CompleteSettings {
         given.check()
     }
 
+    fn auth(&self) -> AuthMode {
+        self.auth.0.unwrap_or(if self.host.is_loopback() { AuthMode::Off } else { AuthMode::On })
+    }
+
+    /// The settings of single sign-on. `None` if it is off. An error names the setting and its problem.
+    fn oidc(&self) -> Result<Option<OidcSettings>, (&'static str, String)> {
+        let Some(issuer) = self.oidc_issuer.0.clone() else {
+            return refuse(!self.oidc_roles.0.is_empty(), "oidc_roles", "needs oidc_issuer").map(|()| None);
+        };
+        refuse(self.auth() == AuthMode::Off, "oidc_issuer", "has no effect while auth is off; set auth to on")?;
+        refuse(
+            self.oidc_roles.0.is_empty(),
+            "oidc_issuer",
+            "needs oidc_roles, because nobody can sign in without a role",
+        )?;
+        let client_id = self.oidc_client_id.clone();
+        Ok(Some(OidcSettings {
+            issuer,
+            audiences: if self.oidc_audiences.0.is_empty() {
+                vec![client_id.clone()]
+            } else {
+                self.oidc_audiences.0.clone()
+            },
+            client_id,
+            client_secret: self
+                .oidc_client_secret
+                .0
+                .as_ref()
+                .map(|secret| ClientSecret::new(secret.reveal().to_owned())),
+            console_url: self.oidc_console_url.0.clone(),
+            scopes: self.oidc_scopes.0.clone(),
+            roles_claim: self.oidc_roles_claim.clone(),
+            roles: self.oidc_roles.0.clone(),
+            ca: self.oidc_ca.0.clone(),
+        }))
+    }
+
     /// Reads the key file. The ring is empty if there is none. An error names the setting and its problem.
     fn encryption_keys(&self) -> Result<KeyRing, (&'static str, String)> {
         let Some(file) = &self.encryption_key_file.0 else { return Ok(KeyRing::default()) };
@@ -505,6 +566,7 @@ impl CompleteSettings {
     /// here, which depend on `host`. The caller sets those that are off by default, such as `dns`.
     fn into_settings(mut self, tls: Option<TlsSettings>, cluster: ClusterSettings) -> ServerSettings {
         let limit = |limit: usize| (limit > 0).then_some(limit);
+        let auth = self.auth();
         let recorder = self.recorder();
         let registry = self.registry();
         let raft = self.raft();
@@ -514,7 +576,7 @@ impl CompleteSettings {
             probe_targets: self.probe_targets.0.unwrap_or(ProbeTargets::default_for(self.host)),
             kubernetes: self.kubernetes_namespaces.0.take().filter(|scope| !scope.watched().is_empty()),
             cluster,
-            auth: self.auth.0.unwrap_or(if self.host.is_loopback() { AuthMode::Off } else { AuthMode::On }),
+            auth,
             admin_password: self.admin_password.0.take(),
             tls,
             host: self.host,
@@ -568,6 +630,7 @@ impl CompleteSettings {
             trusted_proxies: self.trusted_proxies.0,
             http_idle: self.http_idle.0,
             dns: None,
+            oidc: None,
             encryption_keys: KeyRing::default(),
             shutdown_grace: self.shutdown_grace.0,
             quotas: Arc::new(NamespaceQuotas {

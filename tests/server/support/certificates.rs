@@ -10,9 +10,6 @@ use roster_net::tls::{self, TlsFiles};
 use tempfile::TempDir;
 use tokio_rustls::{TlsConnector, rustls::ClientConfig};
 
-#[path = "../../support/roster_command.rs"]
-mod roster_command;
-
 /// A CA, and a certificate for each of the given names.
 pub struct Certificates(TempDir);
 
@@ -25,7 +22,7 @@ impl Certificates {
 
     /// Creates more certificates with the same CA.
     pub fn add(&self, names: &[&str]) {
-        let mut command = roster_command::roster();
+        let mut command = super::roster();
         let output = command.arg("cert").args(names).arg("--dir").arg(self.0.path()).output().expect("runs");
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     }

@@ -2,8 +2,11 @@
 
 mod certificates;
 mod http;
+mod issuer;
 mod node;
 mod raw;
+#[path = "../../support/roster_command.rs"]
+mod roster_command;
 #[path = "../../support/service_watch.rs"]
 mod service_watch;
 mod stream;
@@ -14,8 +17,10 @@ use std::time::Duration;
 
 pub use certificates::Certificates;
 pub use http::{HttpAnswer, HttpConnection, HttpRequest};
+pub use issuer::Issuer;
 pub use node::Node;
 pub use raw::{Outcome, RawClient, payload};
+pub use roster_command::roster;
 use roster_wire::proto::Payload;
 use serde_json::{Value, json};
 pub use service_watch::Watch;

@@ -122,6 +122,12 @@ spec:
               name: {{ .Values.secret | default (include "roster.name" .) }}
               key: peer-previous-secret
               optional: true
+        - name: ROSTER_OIDC_CLIENT_SECRET
+          valueFrom:
+            secretKeyRef:
+              name: {{ .Values.secret | default (include "roster.name" .) }}
+              key: oidc-client-secret
+              optional: true
         # The password of the first admin, `nacos`. Commands in this container log in with it.
         - name: ROSTER_ADMIN_PASSWORD
           valueFrom:

@@ -3,7 +3,7 @@
 use std::{collections::HashMap, sync::Arc};
 
 use axum::http::{Extensions, HeaderMap};
-use roster_auth::{AuthError, Authorized, Authorizer, Credentials, Principal};
+use roster_auth::{AuthError, Authorized, Authorizer, Credentials, Principal, oidc::OidcError};
 use roster_engine::acl::{AccessTarget, OperationId, Protected};
 use roster_model::{Sdk, limits};
 use roster_runtime::connection::Connection;
@@ -66,7 +66,7 @@ fn operation(kind: RequestType) -> OperationId {
 
 /// Authenticates the sender of a watch or an xDS stream by the token in the gRPC metadata, and checks that it may
 /// watch.
-pub(crate) fn watcher(
+pub(crate) async fn watcher(
     authorizer: &Arc<Authorizer>,
     metadata: &HeaderMap,
     extensions: &Extensions,
@@ -75,10 +75,12 @@ pub(crate) fn watcher(
     let text = |name| metadata.get(name).and_then(|value| value.to_str().ok());
     let token = text("accesstoken").or_else(|| text("authorization").and_then(|text| text.strip_prefix("Bearer ")));
     let principal =
-        authorizer.authenticate_token(token.map_or(Credentials::None, Credentials::Token), connection.peer().ip());
+        authorizer.authenticate(token.map_or(Credentials::None, Credentials::Token), connection.peer().ip()).await;
     match principal.authorize(OperationId::WatchServices, AccessTarget::Server) {
         Ok(_) => Ok(principal),
-        Err(why @ (AuthError::Node(_) | AuthError::Group(_))) => Err(Status::unavailable(why.to_string())),
+        Err(why @ (AuthError::Node(_) | AuthError::Group(_) | AuthError::Oidc(OidcError::Unavailable(_)))) => {
+            Err(Status::unavailable(why.to_string()))
+        }
         Err(why) => Err(Status::unauthenticated(why.to_string())),
     }
 }
@@ -98,7 +100,7 @@ pub(crate) fn credentials(headers: Option<&HashMap<String, String>>) -> Credenti
 /// Converts an authorization error to the response from which the client's SDK recovers. Java logs in again only after
 /// a response of the type of the request. Go and Rust never repeat a registration that was refused in this way.
 fn refused(why: &AuthError, agent: &str) -> RequestError {
-    if let AuthError::Node(_) = why {
+    if let AuthError::Node(_) | AuthError::Oidc(OidcError::Unavailable(_)) = why {
         return RequestError::state(300, why.to_string());
     }
     let sdk = Sdk::of(agent);

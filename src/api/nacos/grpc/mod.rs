@@ -102,7 +102,7 @@ impl Grpc {
         }
         if request.uri().path().starts_with("/roster.watch.v1.ServiceWatch/") {
             // Before the message is read.
-            match authorization::watcher(&self.authorizer, request.headers(), request.extensions()) {
+            match authorization::watcher(&self.authorizer, request.headers(), request.extensions()).await {
                 Ok(principal) => request.extensions_mut().insert(principal),
                 Err(refusal) => return refusal.into_http(),
             };

@@ -66,7 +66,7 @@ impl Grpc {
         let headers = metadata(begin).headers;
         let party = self.authorizer.authenticate_token(credentials(Some(&headers)), connection.peer().ip()).party();
         match (party, connection.login().sessions.last()) {
-            (Party::Anonymous(_), Some(session)) => Party::User(session.user.clone()),
+            (Party::Anonymous(_), Some(session)) => Party::User(session.user.name().clone()),
             (party, _) => party,
         }
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use roster_auth::{ANNOUNCED_LIFETIME, AuthError, Authorizer, PasswordError};
+use roster_auth::{ANNOUNCED_LIFETIME, AuthError, Authorizer, PasswordError, oidc::OidcError};
 use roster_cluster::raft::GroupError;
 use roster_engine::{
     acl::{AccessRules, AccessTarget},
@@ -93,7 +93,7 @@ const ROLE_NAMES: Operation = Operation::new(OperationId::ListRoles, |call| name
     .params(&[ROLE.required()])
     .faults(&[403]);
 const ADD_PERMISSION: Operation = Operation::new(OperationId::AddPermission, |call| {
-    Ok(propose(call, AccessOperation::AddPermission(permission(call)?), "add permission ok!"))
+    Ok(propose(call, call.api.authorizer.add_permission(permission(call)?), "add permission ok!"))
 })
 .params(&[ROLE.required(), RESOURCE.required(), ACTION.required()])
 .faults(CHANGE);
@@ -150,10 +150,10 @@ fn login(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let authorizer = call.api.authorizer.clone();
     let sender = call.principal.clone();
     Ok(NextStep::wait(async move {
-        let login = authorizer.log_in(&user, &password, &sender).await?;
+        let login = authorizer.log_in_client(&user, &password, &sender).await?;
         Ok(NacosAnswer::bare(&json!({
             "accessToken": login.token,
-            "tokenTtl": ANNOUNCED_LIFETIME,
+            "tokenTtl": login.lifetime.clamp(1, ANNOUNCED_LIFETIME),
             "globalAdmin": login.is_admin,
             "username": user,
         })))
@@ -319,6 +319,7 @@ impl From<AuthError> for NacosError {
             AuthError::Password(error) => error.into(),
             AuthError::Group(error) => error.into(),
             AuthError::Node(error) => error.into(),
+            AuthError::Oidc(OidcError::Unavailable(_)) => NodeError::Unavailable(error.to_string().into()).into(),
             _ => Self::Forbidden(error),
         }
     }

@@ -1,0 +1,226 @@
+//! The provider's endpoints and keys (OpenID Connect Discovery 1.0), and all requests to it.
+//!
+//! A task fetches both regularly, and when a token has an unknown signature. If that fails, the last ones stay. So a
+//! node starts while the provider is down, and follows a rotation of its keys without a restart.
+
+use std::{
+    error::Error,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::SeqCst},
+    },
+    time::Duration,
+};
+
+use futures_util::future::BoxFuture;
+use jsonwebtoken::{
+    AlgorithmFamily, DecodingKey,
+    jwk::{Jwk, PublicKeyUse},
+};
+use oauth2::{AsyncHttpClient, HttpRequest, HttpResponse};
+use roster_net::{
+    http::client_builder,
+    tls::{self, RootCertStore, TlsError},
+};
+use roster_runtime::Quota;
+use serde::{Deserialize, de::DeserializeOwned};
+use serde_json::Value;
+use tokio::{
+    sync::{Notify, watch},
+    time::{sleep, timeout},
+};
+
+use crate::{
+    oidc::{OidcError, OidcSettings, SecureUrl},
+    token::VerifiedTokens,
+};
+
+/// How long one request to the provider may take.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+const RESPONSE_BYTES: usize = 1 << 20;
+/// A key that the provider withdraws is accepted for at most this long.
+const REFRESH_PERIOD: Duration = Duration::from_secs(300);
+const RETRY_PERIOD: Duration = Duration::from_secs(10);
+/// The shortest pause between two fetches, so that forged tokens cannot make a node flood the provider.
+const MIN_PAUSE: Duration = Duration::from_secs(1);
+/// How long a request waits for new keys. SDKs give up after 3 s.
+const REFRESH_TIMEOUT: Duration = Duration::from_millis(2_500);
+/// How many steps of sign-ins may ask the provider within a window.
+const EXCHANGES: usize = 128;
+pub(super) const EXCHANGE_WINDOW: Duration = Duration::from_secs(10);
+
+/// The members of the discovery document that Roster needs.
+#[derive(Deserialize)]
+pub(super) struct DiscoveryDocument {
+    issuer: String,
+    jwks_uri: String,
+    pub(super) authorization_endpoint: Option<String>,
+    pub(super) token_endpoint: Option<String>,
+    pub(super) userinfo_endpoint: Option<String>,
+    pub(super) device_authorization_endpoint: Option<String>,
+    #[serde(default)]
+    pub(super) token_endpoint_auth_methods_supported: Vec<String>,
+}
+
+/// The keys are parsed one by one, because a set may have kinds that Roster does not know.
+#[derive(Deserialize)]
+struct KeySet {
+    keys: Vec<Value>,
+}
+
+/// What a provider publishes.
+pub(super) struct ProviderMetadata {
+    pub(super) endpoints: DiscoveryDocument,
+    /// Its public keys for signatures, each with its `kid`.
+    pub(super) keys: Vec<(Option<String>, DecodingKey)>,
+}
+
+/// The results of the fetches so far.
+#[derive(Default)]
+struct FetchState {
+    /// The number of the last fetch that has ended.
+    number: u64,
+    /// Why it has failed.
+    error: Option<String>,
+    /// From the last fetch that has succeeded.
+    metadata: Option<Arc<ProviderMetadata>>,
+}
+
+/// The configured provider.
+pub struct OidcProvider {
+    /// The settings of single sign-on.
+    pub settings: OidcSettings,
+    pub(super) http: ProviderClient,
+    pub(super) tokens: VerifiedTokens<ProviderMetadata>,
+    pub(super) exchanges: Arc<Quota>,
+    fetches_begun: AtomicU64,
+    fetched: watch::Sender<FetchState>,
+    wanted: Notify,
+}
+
+impl OidcProvider {
+    /// Prepares the client without contacting the provider. Fails if the file with its CAs cannot be used.
+    pub fn new(settings: OidcSettings) -> Result<Self, TlsError> {
+        let roots = match &settings.ca {
+            Some(file) => tls::roots(file)?,
+            None => tls::system_roots().unwrap_or_else(RootCertStore::empty),
+        };
+        let tls = tls::client(roots, None).expect("only a client certificate can be invalid");
+        let http = client_builder(tls).timeout(REQUEST_TIMEOUT).build().expect("the settings of the client are valid");
+        Ok(Self {
+            settings,
+            http: ProviderClient(http),
+            tokens: VerifiedTokens::default(),
+            exchanges: Quota::new(EXCHANGES),
+            fetches_begun: AtomicU64::new(0),
+            fetched: watch::Sender::default(),
+            wanted: Notify::new(),
+        })
+    }
+
+    /// Keeps the endpoints and the keys up to date. Logs when that begins or ceases to fail. Never returns.
+    pub(crate) async fn follow(&self) {
+        loop {
+            let number = self.fetches_begun.fetch_add(1, SeqCst) + 1;
+            let fetched = self.fetch().await;
+            let pause = if fetched.is_ok() { REFRESH_PERIOD } else { RETRY_PERIOD };
+            self.fetched.send_modify(|state| {
+                match (&fetched, &state.error) {
+                    (Err(error), None) => {
+                        tracing::warn!(error, "cannot get the keys of the provider of single sign-on");
+                    }
+                    (Ok(_), Some(_)) => tracing::info!("the provider of single sign-on answers again"),
+                    _ => {}
+                }
+                state.number = number;
+                state.error = fetched.map(|metadata| state.metadata = Some(Arc::new(metadata))).err();
+            });
+            sleep(MIN_PAUSE).await;
+            let _ = timeout(pause, self.wanted.notified()).await;
+        }
+    }
+
+    async fn fetch(&self) -> Result<ProviderMetadata, String> {
+        let issuer = &self.settings.issuer.text;
+        let url = format!("{}/.well-known/openid-configuration", issuer.trim_end_matches('/'));
+        let endpoints: DiscoveryDocument = self.http.get(&url, None).await?;
+        if endpoints.issuer != *issuer {
+            return Err(format!("it calls itself {:.200}, and oidc_issuer is {issuer}", endpoints.issuer));
+        }
+        let signing_key = |key| {
+            let key: Jwk = serde_json::from_value(key).ok()?;
+            let public = DecodingKey::from_jwk(&key).ok().filter(|key| key.family() != AlgorithmFamily::Hmac)?;
+            matches!(key.common.public_key_use, None | Some(PublicKeyUse::Signature))
+                .then_some((key.common.key_id, public))
+        };
+        let KeySet { keys } = self.http.get(&endpoints.jwks_uri, None).await?;
+        Ok(ProviderMetadata { endpoints, keys: keys.into_iter().filter_map(signing_key).collect() })
+    }
+
+    /// The last known endpoints and keys. Fails if there are none yet.
+    pub(super) fn metadata(&self) -> Result<Arc<ProviderMetadata>, OidcError> {
+        let FetchState { metadata, error, .. } = &*self.fetched.borrow();
+        metadata.clone().ok_or_else(|| OidcError::Unavailable(error.as_deref().unwrap_or("no answer yet").to_owned()))
+    }
+
+    /// Waits for a fetch that begins after this call. Fails if that fails or takes too long.
+    pub(crate) async fn refresh(&self) -> Result<(), OidcError> {
+        let begun = self.fetches_begun.load(SeqCst);
+        self.wanted.notify_one();
+        let mut states = self.fetched.subscribe();
+        let error = match timeout(REFRESH_TIMEOUT, states.wait_for(|state| state.number > begun)).await {
+            Ok(Ok(state)) => state.error.clone(),
+            _ => Some("it does not answer in time".to_owned()),
+        };
+        error.map_or(Ok(()), |why| Err(OidcError::Unavailable(why)))
+    }
+}
+
+/// Sends requests to the provider. Responses are limited in time and size.
+#[derive(Clone)]
+pub(super) struct ProviderClient(reqwest::Client);
+
+impl ProviderClient {
+    async fn send(&self, request: reqwest::Request) -> Result<HttpResponse, String> {
+        request.url().as_str().parse::<SecureUrl>()?;
+        let mut response = self.0.execute(request).await.map_err(|error| with_causes(&error))?;
+        let mut whole = HttpResponse::default();
+        *whole.status_mut() = response.status();
+        *whole.headers_mut() = response.headers().clone();
+        while let Some(chunk) = response.chunk().await.map_err(|error| with_causes(&error))? {
+            whole.body_mut().extend_from_slice(&chunk);
+            if whole.body().len() > RESPONSE_BYTES {
+                return Err(format!("{} has more than {RESPONSE_BYTES} bytes", response.url()));
+            }
+        }
+        Ok(whole)
+    }
+
+    /// Reads a JSON document, with an access token if one is given.
+    pub(super) async fn get<T: DeserializeOwned>(&self, url: &str, token: Option<&str>) -> Result<T, String> {
+        let request = token.into_iter().fold(self.0.get(url), reqwest::RequestBuilder::bearer_auth);
+        let response = self.send(request.build().map_err(|error| with_causes(&error))?).await?;
+        if !response.status().is_success() {
+            return Err(format!("{url} answers {}", response.status()));
+        }
+        serde_json::from_slice(response.body()).map_err(|error| format!("{url}: {error}"))
+    }
+}
+
+impl<'c> AsyncHttpClient<'c> for ProviderClient {
+    type Error = OidcError;
+    type Future = BoxFuture<'c, Result<HttpResponse, OidcError>>;
+
+    fn call(&'c self, request: HttpRequest) -> Self::Future {
+        Box::pin(async move {
+            let request = request.try_into().map_err(|error| OidcError::Unavailable(with_causes(&error)))?;
+            self.send(request).await.map_err(OidcError::Unavailable)
+        })
+    }
+}
+
+/// An error with its causes, which say whether the name, the connection or the certificate is at fault.
+fn with_causes(error: &reqwest::Error) -> String {
+    let chain = std::iter::successors(Some(error as &dyn Error), |&error| error.source());
+    chain.map(ToString::to_string).collect::<Vec<_>>().join(": ")
+}

@@ -1,0 +1,150 @@
+//! The commands `roster login` and `roster logout`, and the file in which they keep tokens.
+
+use std::{
+    collections::BTreeMap,
+    env,
+    io::{self, IsTerminal, Write},
+    path::PathBuf,
+    process::ExitCode,
+    time::Duration,
+};
+
+use anyhow::{Context, bail, ensure};
+use clap::Args;
+use roster_platform::files::{create_directory, create_only_private_files};
+use roster_process::{
+    login_of_commands,
+    terminal::{print, say},
+};
+use roster_runtime::durable;
+use roster_schema::{
+    DeviceLogin, DevicePollRequest, DevicePollResponse, ErrorCode, LoginRequest, LoginResponse, LogoutResponse,
+};
+use serde_json::json;
+use tokio::time::{Instant, sleep};
+
+use crate::{ApiArgs, client::reason_of, node_address::NodeAddress, printable, users::read_line};
+
+const FILE_NAME: &str = "tokens.json";
+
+/// Log in, and keep the token for later commands to the same --server. Uses single sign-on unless --user is given.
+#[derive(Args)]
+pub(super) struct LoginArgs {
+    /// Log in as this local user. The password is asked for, or read from standard input.
+    #[arg(long)]
+    user: Option<String>,
+    #[command(flatten)]
+    server: NodeAddress,
+}
+
+/// End the token of `roster login` on all nodes, and delete it here.
+#[derive(Args)]
+pub(super) struct LogoutArgs {
+    #[command(flatten)]
+    server: NodeAddress,
+}
+
+/// The tokens of this account, by the URL of the node that has issued them. No other address ever gets them.
+pub(super) struct TokenFile {
+    dir: PathBuf,
+    tokens: BTreeMap<String, String>,
+}
+
+impl TokenFile {
+    /// Reads `.roster/tokens.json` in the home directory. A missing file has no tokens.
+    pub(super) fn load() -> anyhow::Result<Self> {
+        let dir = env::home_dir().context("this account has no home directory for its tokens")?.join(".roster");
+        let file = dir.join(FILE_NAME);
+        let read = || Ok::<_, anyhow::Error>(serde_json::from_slice(&durable::read(&file)?.unwrap_or(b"{}".into()))?);
+        Ok(Self { tokens: read().with_context(|| format!("cannot read {}; delete it", file.display()))?, dir })
+    }
+
+    /// Takes out the token for a node. The file does not change until it is saved.
+    pub(super) fn take(&mut self, server: &NodeAddress) -> Option<String> {
+        self.tokens.remove(&server.url(""))
+    }
+
+    /// Replaces the file by one that only this account can read.
+    fn save(&self) -> anyhow::Result<()> {
+        create_only_private_files();
+        let write = |file: &mut std::fs::File| writeln!(file, "{:#}", json!(self.tokens));
+        let saved = create_directory(&self.dir, 0o700).and_then(|()| durable::replace(&self.dir, FILE_NAME, write));
+        saved.with_context(|| format!("cannot write {}", self.dir.join(FILE_NAME).display()))
+    }
+}
+
+/// Runs `roster login`.
+pub(super) async fn log_in(LoginArgs { user, server }: LoginArgs) -> anyhow::Result<ExitCode> {
+    let target = ApiArgs { server, json: false };
+    let LoginResponse { token, user, expires_in } = match user {
+        Some(user) => with_password(&target, user).await?,
+        None => with_device_flow(&target).await?,
+    };
+    let mut file = TokenFile::load()?;
+    file.tokens.insert(target.server.url(""), token);
+    file.save()?;
+    let lifetime = humantime::format_duration(Duration::from_secs(expires_in));
+    print(format_args!("logged in to {} as {}, for {lifetime}", target.server, printable(&user)))?;
+    if login_of_commands().is_some() {
+        say(format_args!("warning: commands use this token only without ROSTER_LOGIN and ROSTER_ADMIN_PASSWORD"));
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn with_password(target: &ApiArgs, user: String) -> anyhow::Result<LoginResponse> {
+    let password = if io::stdin().is_terminal() {
+        let terminal = console::Term::stderr();
+        terminal.write_str("Password: ").and_then(|()| terminal.read_secure_line())?
+    } else {
+        read_line()?
+    };
+    match target.post("/access/login", &LoginRequest { user, password }).await {
+        Err(error) if reason_of(&error) == Some(ErrorCode::NotLoggedIn) => bail!("the user or the password is wrong"),
+        login => login,
+    }
+}
+
+/// Shows the person where to sign in, and polls until that is done.
+async fn with_device_flow(target: &ApiArgs) -> anyhow::Result<LoginResponse> {
+    let DeviceLogin { device_code, user_code, verification_uri, interval, expires_in } =
+        match target.post("/access/login/device", &json!({})).await {
+            Err(error) if reason_of(&error) == Some(ErrorCode::SingleSignOnOff) => {
+                bail!("this node has no single sign-on; name a local user with --user")
+            }
+            begun => begun?,
+        };
+    say(format_args!(
+        "Open {} in a browser, and confirm the code {}",
+        printable(&verification_uri),
+        printable(&user_code)
+    ));
+    let began = Instant::now();
+    let mut interval = Duration::from_secs(interval.max(1));
+    let request = DevicePollRequest { device_code };
+    loop {
+        sleep(interval).await;
+        let DevicePollResponse { login, slow_down } = target.post("/access/login/device/token", &request).await?;
+        if let Some(login) = login {
+            return Ok(login);
+        }
+        ensure!(began.elapsed().as_secs() < expires_in, "the code has expired; run `roster login` again");
+        if slow_down {
+            interval += Duration::from_secs(5);
+        }
+    }
+}
+
+/// Runs `roster logout`. If the node cannot end the token, the file keeps it, so that the command can be repeated.
+pub(super) async fn log_out(LogoutArgs { server }: LogoutArgs) -> anyhow::Result<ExitCode> {
+    let mut file = TokenFile::load()?;
+    let token = file.take(&server).with_context(|| format!("you are not logged in to {server}"))?;
+    let target = ApiArgs { server: server.with_token(token), json: false };
+    if let Err(error) = target.post::<LogoutResponse>("/access/logout", &json!({})).await
+        && !matches!(reason_of(&error), Some(ErrorCode::TokenExpired | ErrorCode::TokenInvalid))
+    {
+        return Err(error);
+    }
+    file.save()?;
+    print(format_args!("logged out of {}", target.server))?;
+    Ok(ExitCode::SUCCESS)
+}
