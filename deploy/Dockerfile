@@ -22,6 +22,8 @@ FROM debian:bookworm-slim
 RUN groupadd --gid 8848 roster \
     && useradd --uid 8848 --gid 8848 --no-create-home --home-dir /var/lib/roster --shell /usr/sbin/nologin roster \
     && install -d -o roster -g roster -m 0700 /var/lib/roster
+# The CAs for connections to a provider of single sign-on, or to another registry.
+COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 COPY --from=build /roster /usr/local/bin/roster
 USER 8848:8848
 WORKDIR /var/lib/roster
