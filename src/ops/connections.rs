@@ -257,8 +257,8 @@ impl Ops {
         Ok(RebalanceReport { balanced, before, after })
     }
 
-    /// Runs a small round of rebalancing after each `interval` in which the members did not change. Only one node
-    /// does so, see [`coordinates`]. Never completes.
+    /// Runs a small round of rebalancing after each `interval` in which the members did not change. Only the node
+    /// with the lowest address does so, and only while all voters are up. Never completes.
     pub async fn rebalance_regularly(self: Arc<Self>, interval: Duration) {
         let mut progress = RebalanceProgress::default();
         loop {
