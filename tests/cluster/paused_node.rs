@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use roster_model::limits::CLIENT_TIMEOUT_MILLIS;
+use roster_engine::distro::LeaseSettings;
+use roster_model::{Sdk, limits::CLIENT_TIMEOUT_MILLIS};
 use rustix::process::Signal;
 use tokio::time::{Instant, sleep};
 
@@ -11,12 +12,14 @@ use crate::support::{
     subscribe_to_all,
 };
 
+/// How long the instances of the Rust SDK stay after their node is down.
+const NODE_LEASE: Duration = Duration::from_millis(LeaseSettings::DEFAULT.node.of(Sdk::Rust));
 /// Longer than the lease of these clients, the failure detection, and the keep-alive of connections between nodes.
-const PAUSE: Duration = Duration::from_secs(40);
+const PAUSE: Duration = NODE_LEASE.saturating_add(Duration::from_secs(20));
 /// For how long the test checks that the resumed node does not take the others for dead. Longer than the failure detection.
 const WATCHED: Duration = Duration::from_secs(8);
 /// For how long the instances must stay after that. Longer than a lease that the resumed node may have started by mistake.
-const AFTERWARDS: Duration = Duration::from_secs(25);
+const AFTERWARDS: Duration = NODE_LEASE.saturating_add(Duration::from_secs(5));
 
 /// The instance of the client that stays connected to the paused node.
 const STAYING_PORT: u16 = 999;
@@ -97,5 +100,6 @@ async fn only_a_connection_that_ended_during_a_pause_leaves_a_lease() {
     // The write is only done when the client has answered the probe.
     drop(staying);
     all_show(&cluster.all(), "orders", &[MOVING_PORT].into(), DEADLINE).await;
-    all_show(&cluster.all(), "orders", &Ports::new(), PAUSE).await;
+    let lease = Duration::from_millis(LeaseSettings::DEFAULT.reconnect.of(Sdk::Python));
+    all_show(&cluster.all(), "orders", &Ports::new(), lease + DEADLINE).await;
 }
