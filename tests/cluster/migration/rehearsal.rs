@@ -1,6 +1,6 @@
 //! Applications with the official Rust client move one by one, and back, while they call each other and things fail.
 
-use std::{sync::Arc, time::Duration};
+use std::{mem, sync::Arc, time::Duration};
 
 use nacos_sdk::api::naming::{NamingService, ServiceInstance};
 use parking_lot::Mutex;
@@ -15,7 +15,9 @@ use tokio::{
 };
 
 use super::{Operator, nacos::ScriptedNacos};
-use crate::support::{Cluster, DEADLINE, MACHINE, Node, PATIENT, Ports, client, eventually, subscribe, until};
+use crate::support::{
+    Cluster, DEADLINE, Listener, MACHINE, Node, PATIENT, Ports, client, eventually, subscribe, until,
+};
 
 const SERVICE: &str = "orders";
 const PROVIDERS: usize = 3;
@@ -106,19 +108,21 @@ struct Calls {
 
 /// Calls all providers of its list, again and again. A list that is too short, or has an address twice, is a failure too.
 struct Consumer {
+    sdk: NamingService,
     calls: Arc<Mutex<Calls>>,
-    /// All lists that it was told, also those between two turns.
-    lists: Box<dyn Fn() -> Vec<Ports>>,
-    _task: JoinSet<()>,
+    /// Has all lists that it was told, also those between two turns.
+    listener: Arc<Listener>,
+    task: JoinSet<()>,
 }
 
 impl Consumer {
     async fn start(registry: &str) -> Self {
         let (sdk, calls) = (client(registry).await, Arc::<Mutex<Calls>>::default());
-        let (listener, noted) = (subscribe(&sdk, SERVICE).await, calls.clone());
+        let (listener, noted, caller) = (subscribe(&sdk, SERVICE).await, calls.clone(), sdk.clone());
         let call = async move {
             loop {
-                let list = sdk.select_instances(SERVICE.into(), None, Vec::new(), true, true).await.unwrap_or_default();
+                let list =
+                    caller.select_instances(SERVICE.into(), None, Vec::new(), true, true).await.unwrap_or_default();
                 let mut answered = Ports::new();
                 for one in &list {
                     answered.extend(async { TcpStream::connect(one.ip_and_port()).await?.read_u16().await }.await);
@@ -133,11 +137,19 @@ impl Consumer {
                 sleep(Duration::from_millis(50)).await;
             }
         };
-        Self { calls, lists: Box::new(move || listener.lists()), _task: JoinSet::from_iter([call]) }
+        Self { sdk, calls, listener, task: JoinSet::from_iter([call]) }
+    }
+
+    /// Ends the calls and the subscription. A client that is only dropped stays connected, and its subscription would
+    /// block `migrate abort`.
+    async fn stop(mut self) {
+        self.task.shutdown().await;
+        self.never_failed();
+        self.sdk.unsubscribe(SERVICE.into(), None, Vec::new(), self.listener).await.expect("unsubscribes");
     }
 
     fn never_failed(&self) {
-        let (calls, lists) = (self.calls.lock(), (self.lists)());
+        let (calls, lists) = (self.calls.lock(), self.listener.lists());
         assert!(calls.count > 0 && calls.failures.is_empty(), "{:?}", calls.failures.first());
         assert!(lists.iter().all(|list| list.len() >= PROVIDERS), "{lists:?}");
     }
@@ -169,8 +181,8 @@ impl Applications {
     }
 
     async fn move_consumer(&mut self, index: usize, to: &str) {
-        self.consumers[index].never_failed();
-        self.consumers[index] = Consumer::start(to).await;
+        let moved = Consumer::start(to).await;
+        mem::replace(&mut self.consumers[index], moved).stop().await;
         self.settle().await;
     }
 }

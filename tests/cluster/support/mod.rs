@@ -25,7 +25,7 @@ pub use poller::Poller;
 pub use raw::RawClient;
 pub use roster_command::roster;
 pub use running_node::{RunningNode, send_lines};
-pub use sdk::{client, connect_to_all, instance, register, register_all, subscribe, subscribe_to_all};
+pub use sdk::{Listener, client, connect_to_all, instance, register, register_all, subscribe, subscribe_to_all};
 use serde_json::Value;
 pub use service_watch::Watch;
 use tokio::{
