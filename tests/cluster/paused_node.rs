@@ -100,6 +100,7 @@ async fn only_a_connection_that_ended_during_a_pause_leaves_a_lease() {
     // The write is only done when the client has answered the probe.
     drop(staying);
     all_show(&cluster.all(), "orders", &[MOVING_PORT].into(), DEADLINE).await;
-    let lease = Duration::from_millis(LeaseSettings::DEFAULT.reconnect.of(Sdk::Python));
-    all_show(&cluster.all(), "orders", &Ports::new(), lease + DEADLINE).await;
+    // For the client that moved, a paused node is like a lost node. So its instance gets the lease for the loss of a node.
+    let lease = Duration::from_millis(LeaseSettings::DEFAULT.node.of(Sdk::Python));
+    all_show(&cluster.all(), "orders", &Ports::new(), lease + Duration::from_secs(15)).await;
 }

@@ -110,7 +110,7 @@ struct Calls {
 struct Consumer {
     sdk: NamingService,
     calls: Arc<Mutex<Calls>>,
-    /// Has all lists that it was told, also those between two turns.
+    /// Records each list that the SDK receives, including lists that are replaced before the consumer calls them.
     listener: Arc<Listener>,
     task: JoinSet<()>,
 }
@@ -140,8 +140,8 @@ impl Consumer {
         Self { sdk, calls, listener, task: JoinSet::from_iter([call]) }
     }
 
-    /// Ends the calls and the subscription. A client that is only dropped stays connected, and its subscription would
-    /// block `migrate abort`.
+    /// Ends the calls and the subscription. Dropping the consumer is not enough: the Rust SDK keeps its connection
+    /// open, and `migrate abort` refuses while a subscriber would lose all its instances.
     async fn stop(mut self) {
         self.task.shutdown().await;
         self.never_failed();
