@@ -99,8 +99,11 @@ macro_rules! route {
 macro_rules! routes {
     ($($method:ident $path:literal $id:ident $handler:path, $input:tt => $response:ty $(, $field:ident: $value:expr)*;)*) => {
         /// All operations.
-        pub(crate) const ROUTES: &[Route] =
-            &[$(Route { $($field: $value,)* ..route!($method $path $id $handler, $input => $response) }),*];
+        pub(crate) const ROUTES: &[Route] = &[$({
+            // The compiler checks each constant on its own. All async blocks in one constant need 1.4 GB of its memory.
+            const ROUTE: Route = Route { $($field: $value,)* ..route!($method $path $id $handler, $input => $response) };
+            ROUTE
+        }),*];
     };
 }
 
