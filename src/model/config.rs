@@ -1,14 +1,14 @@
 //! Configs of applications (Nacos `ConfigInfo`), their gray releases and their former versions.
 
-use std::net::IpAddr;
+use std::{borrow::Borrow, net::IpAddr};
 
 use compact_str::{CompactString, format_compact};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::{
-    ConfigAttributes, ConfigContent, DEFAULT_GROUP, DEFAULT_NAMESPACE, Millis, ParamError, ParamName, check_param,
-    config_content::md5_of, limits, name::or_default,
+    ClusterVersion, ConfigAttributes, ConfigContent, DEFAULT_GROUP, DEFAULT_NAMESPACE, Millis, ParamError, ParamName,
+    check_param, config_content::md5_of, limits, name::or_default,
 };
 
 /// Names a config.
@@ -195,6 +195,32 @@ impl Config {
             return Err(ConfigError::Invalid("the content is empty".into()));
         }
         self.attributes.check().and_then(|()| self.changed.check())
+    }
+
+    /// Fails if this version has no data key, although a plug-in of the clients has encrypted one of `stored`, which are
+    /// the current config and its gray releases. The secret would be stored in the clear, and clients would fail to
+    /// decrypt it. An unchanged ciphertext passes, because it keeps its key. So does everything in a cluster whose
+    /// `version` allows members that do not know this rule.
+    pub fn check_data_key(
+        &self,
+        stored: impl IntoIterator<Item = impl Borrow<Self>>,
+        version: ClusterVersion,
+    ) -> Result<(), ConfigError> {
+        let Self { key, attributes, .. } = self;
+        if !key.id.starts_with("cipher-") || attributes.data_key.is_some() || version < ClusterVersion::ENCRYPTION {
+            return Ok(());
+        }
+        let encrypted: Vec<_> =
+            stored.into_iter().filter(|known| known.borrow().attributes.data_key.is_some()).collect();
+        let is_unchanged =
+            |known: &Self| known.md5 == self.md5 && known.audience.gray_name() == self.audience.gray_name();
+        if encrypted.is_empty() || encrypted.iter().any(|known| is_unchanged(known.borrow())) {
+            return Ok(());
+        }
+        Err(ConfigError::Invalid(format!(
+            "{key} is encrypted by a plug-in of its clients, and the new content has no encryptedDataKey. Publish it with a \
+             client that has the plug-in. To store it in the clear, remove the config first"
+        )))
     }
 }
 

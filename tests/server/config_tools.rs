@@ -2,6 +2,8 @@
 
 use std::io::{Cursor, Write};
 
+use base64::prelude::{BASE64_STANDARD, Engine};
+use roster_model::ClusterVersion;
 use serde_json::{Value, json};
 use zip::{ZipArchive, ZipWriter, write::SimpleFileOptions};
 
@@ -12,17 +14,22 @@ use crate::{
 
 const ADMIN: &str = "/nacos/v3/admin/cs/config";
 
-/// A request with these files as a zip, and these other fields.
-pub fn upload(target: &str, fields: &[(String, String)], files: &[(impl AsRef<str>, impl AsRef<str>)]) -> HttpRequest {
+/// A zip with these names and texts.
+fn zipped(files: &[(impl AsRef<str>, impl AsRef<str>)]) -> Vec<u8> {
     let mut zip = ZipWriter::new(Cursor::new(Vec::new()));
     for (name, text) in files {
         zip.start_file(name.as_ref(), SimpleFileOptions::default()).expect("written");
         zip.write_all(text.as_ref().as_bytes()).expect("written");
     }
+    zip.finish().expect("written").into_inner()
+}
+
+/// A request with these files as a zip, and these other fields.
+pub fn upload(target: &str, fields: &[(String, String)], files: &[(impl AsRef<str>, impl AsRef<str>)]) -> HttpRequest {
     let part = |name: &str| format!("--a-boundary\r\nContent-Disposition: form-data; name=\"{name}\"\r\n\r\n");
     let head: String =
         fields.iter().map(|(name, value)| format!("{}{value}\r\n", part(name))).chain([part("file")]).collect();
-    let body = [head.as_bytes(), zip.finish().expect("written").get_ref(), b"\r\n--a-boundary--\r\n"].concat();
+    let body = [head.as_bytes(), &zipped(files), b"\r\n--a-boundary--\r\n"].concat();
     HttpRequest::new("POST", target).body("multipart/form-data; boundary=a-boundary", &body)
 }
 
@@ -120,6 +127,28 @@ async fn a_bad_zip_imports_nothing() {
     let mut damaged = upload(&target, &[], &[("g/a", "x")]);
     damaged.body.as_mut().expect("a body").drain(80..110);
     assert_eq!((damaged.to(&node).await.status, names(&node, "").await.len()), (400, 0));
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn a_zip_with_plain_text_for_an_encrypted_config_imports_nothing() {
+    let node = Node::start().await;
+    let version = async || node.get("/roster/v1/cluster").await["raft"]["version"].clone();
+    eventually(async || (version().await == ClusterVersion::NEWEST.0).then_some(())).await;
+    node.ok("POST", "/nacos/v1/cs/configs?group=g&dataId=cipher-db&content=sealed&encryptedDataKey=a2V5").await;
+    let target = format!("{ADMIN}/import?policy=OVERWRITE");
+    let plain = [("g/a", "x"), ("g/cipher-db", "plain")];
+    let answer = upload(&target, &[], &plain).to(&node).await;
+    assert!(answer.status == 400 && answer.text().contains("encryptedDataKey"), "{}", answer.text());
+    assert_eq!(names(&node, "").await, ["g/cipher-db"]);
+
+    let request = json!({"content": BASE64_STANDARD.encode(zipped(&plain)), "overwrite": true});
+    let (status, preview) = ask(&node, "POST", "/roster/v1/configs/import/preview", "", Some(&request)).await;
+    assert!(status == 400 && preview.contains("encryptedDataKey"), "{preview}");
+
+    // An export has the ciphertext, but not its key.
+    let answer = upload(&target, &[], &[("g/a", "x"), ("g/cipher-db", "sealed")]).to(&node).await;
+    assert_eq!((answer.status, names(&node, "").await.len()), (200, 2), "{}", answer.text());
     node.stop().await;
 }
 

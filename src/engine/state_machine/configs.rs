@@ -3,8 +3,8 @@
 use compact_str::CompactString;
 use imbl::OrdMap;
 use roster_model::{
-    Audience, ChangedBy, ClusterVersion, CommittedKey, CommittedValue, Config, ConfigError, ConfigKey, ConfigOperation,
-    FormerConfig, Outcome, Precondition, VersionEnd, limits,
+    Audience, ChangedBy, CommittedKey, CommittedValue, Config, ConfigError, ConfigKey, ConfigOperation, FormerConfig,
+    Outcome, Precondition, VersionEnd, limits,
 };
 
 use crate::state_machine::apply::Edit;
@@ -69,7 +69,8 @@ impl Edit<'_> {
         if let Some(known) = known.as_ref().filter(|known| known.md5 == config.md5) {
             config.attributes.data_key = config.attributes.data_key.or_else(|| known.attributes.data_key.clone());
         }
-        self.require_data_key(&config)?;
+        let names = self.gray_names(&config.key).into_iter().chain(["".into()]);
+        config.check_data_key(names.filter_map(|name| self.known_config(&config.key, &name)), self.state.version())?;
         match known {
             // Some applications publish the same at each start.
             Some(known) if known.has_same_content(&config) => return Ok(()),
@@ -83,27 +84,6 @@ impl Edit<'_> {
             None => {}
         }
         self.put(CommittedValue::Config(config));
-        Ok(())
-    }
-
-    /// Fails if `config` has no data key, although a plug-in of the clients has encrypted the stored config or one of
-    /// its gray releases. The secret would be stored in the clear, and clients would fail to decrypt it.
-    fn require_data_key(&self, config: &Config) -> Result<(), ConfigError> {
-        let Config { key, attributes, .. } = config;
-        if !key.id.starts_with("cipher-")
-            || attributes.data_key.is_some()
-            || self.state.version() < ClusterVersion::ENCRYPTION
-        {
-            return Ok(());
-        }
-        let mut stored =
-            self.gray_names(key).into_iter().chain(["".into()]).filter_map(|name| self.known_config(key, &name));
-        if stored.any(|known| known.attributes.data_key.is_some()) {
-            return Err(ConfigError::Invalid(format!(
-                "{key} is encrypted by a plug-in of its clients, and the new content has no encryptedDataKey. Publish it \
-                 with a client that has the plug-in. To store it in the clear, remove the config first"
-            )));
-        }
         Ok(())
     }
 

@@ -7,7 +7,7 @@ use compact_str::CompactString;
 use futures_util::{StreamExt, stream};
 use roster_auth::{AuthError, Principal};
 use roster_cluster::raft::GroupError;
-use roster_engine::{acl::OperationId, node::NodeError};
+use roster_engine::{acl::OperationId, configs::Configs, node::NodeError};
 use roster_model::{
     ChangedBy, Config, ConfigAttributes, ConfigError, ConfigKey, ConfigOperation, DEFAULT_NAMESPACE, Precondition,
     Proposal, RegistryError,
@@ -110,7 +110,7 @@ impl Ops {
                 _ => report.conflicts(policy).push(config.key),
             }
         }
-        known.check(&new).map_err(|error| BatchError::Invalid(error.to_string()))?;
+        self.check_writes(&known, &new)?;
         let expected =
             if policy == ConflictPolicy::Overwrite { Precondition::None } else { Precondition::Md5("".into()) };
         let operations = new.into_iter().map(|config| ConfigOperation::publish(config).expecting(expected.clone()));
@@ -120,8 +120,8 @@ impl Ops {
         Ok(report)
     }
 
-    /// What [`Ops::import_configs`] would do with each config. Fails if the sender may not write one of them, or if the
-    /// namespace does not exist.
+    /// What [`Ops::import_configs`] would do with each config. Fails if the sender may not write one of them, if the
+    /// namespace does not exist, or if the import would be refused for one of its writes.
     pub fn preview_import(
         &self,
         principal: &Principal,
@@ -145,7 +145,20 @@ impl Ops {
             });
         }
         self.require_namespace(namespace)?;
+        let written = configs.iter().filter(|config| overwrite || known.get(&config.key, "").is_none());
+        self.check_writes(&known, &written.cloned().collect::<Vec<_>>())?;
         Ok(planned)
+    }
+
+    /// Fails if one of the `new` configs would be refused, so that an import does not stop after a part of them.
+    fn check_writes(&self, known: &Configs, new: &[Config]) -> Result<(), BatchError> {
+        let invalid = |error: ConfigError| BatchError::Invalid(error.to_string());
+        let version = self.group.state()?.version();
+        for config in new {
+            let stored = known.get(&config.key, "").into_iter().chain(known.gray_releases(&config.key));
+            config.check_data_key(stored, version).map_err(invalid)?;
+        }
+        known.check(new).map_err(invalid)
     }
 
     /// Fails unless the namespace is the default one, or was created.
