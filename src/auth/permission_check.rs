@@ -238,9 +238,10 @@ impl Principal {
         };
         let place = self.begin_proposal(&proposal)?;
         let (operation, request) = match &proposal {
-            Proposal::Config(ConfigOperation::Publish { config, .. }) => {
-                (OperationId::PublishConfig, json!({"md5": config.md5, "gray": config.audience.gray_name()}))
-            }
+            Proposal::Config(ConfigOperation::Publish { config, .. }) => (
+                OperationId::PublishConfig,
+                json!({"bytes": config.content.len(), "gray": config.audience.gray_name()}),
+            ),
             Proposal::Config(ConfigOperation::Remove { gray, .. }) => {
                 (OperationId::RemoveConfig, json!({"gray": gray}))
             }

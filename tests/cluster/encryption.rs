@@ -9,6 +9,7 @@ use std::{
 };
 
 use flate2::{Compression, bufread::DeflateEncoder};
+use roster_model::md5_of;
 use roster_process::free_ports;
 use serde_json::json;
 
@@ -34,10 +35,12 @@ fn files(dir: &Path) -> BTreeMap<PathBuf, (Vec<u8>, Option<SystemTime>)> {
 }
 
 /// The files below a directory that have the beginning of a text: as it is, or compressed like the content of a config.
+/// Its MD5 counts too, because that reveals a short password to somebody who tries them all.
 fn containing(dir: &Path, text: &str) -> Vec<PathBuf> {
     let mut compressed = Vec::new();
     DeflateEncoder::new(text.as_bytes(), Compression::new(3)).read_to_end(&mut compressed).expect("compresses");
-    let forms = [text.as_bytes(), &compressed].map(|form| &form[..form.len().min(100)]);
+    let md5 = md5_of(text);
+    let forms = [text.as_bytes(), &compressed, md5.as_bytes()].map(|form| &form[..form.len().min(100)]);
     let has_it = |content: &[u8]| forms.iter().any(|form| content.windows(form.len()).any(|window| window == *form));
     files(dir).into_iter().filter(|(_, (content, _))| has_it(content)).map(|(file, _)| file).collect()
 }
@@ -88,6 +91,12 @@ async fn a_running_cluster_is_encrypted_and_rotated_node_by_node_until_no_file_h
     // A snapshot, the history and the log each get a secret.
     publish_patiently(&cluster.nodes[0], "db", &former).await;
     write_snapshot(&cluster.nodes[0]).await;
+    publish_patiently(&cluster.nodes[0], "db", &current).await;
+    // The audit trail gets these writes by other paths.
+    let native = json!({"group": "g", "dataId": "db", "content": former, "expectedMd5": md5_of(&current)});
+    cluster.nodes[0].ok("POST", "/roster/v1/configs/content", &native.to_string()).await;
+    let gray = json!({"group": "g", "dataId": "db", "content": former, "additionMap": {"tag": "blue"}});
+    cluster.nodes[0].connect("Publisher").await.call("ConfigPublishRequest", gray).await.expect("is published");
     publish_patiently(&cluster.nodes[0], "db", &current).await;
     let link =
         json!({"site": "west", "urls": "http://127.0.0.1:1", "login": format!("reader:{password}"), "force": true});

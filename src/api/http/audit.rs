@@ -109,7 +109,8 @@ impl AuditedChange {
         self.before = self.state(context);
     }
 
-    /// The current state of the changed object as JSON: what the Nacos API shows, plus drains and gray releases.
+    /// The current state of the changed object as JSON: what the Nacos API shows, plus drains, and the revisions of a
+    /// config and its gray releases.
     fn state(&self, context: &Context) -> Value {
         let mut state = current_state(context, self.params.clone());
         if let Some(((service, address), members)) = self.drain.as_ref().zip(state.as_object_mut())
@@ -124,8 +125,12 @@ impl AuditedChange {
             && let Some(key) = context.api.authorizer.node().filter(context.operation, key)
         {
             let running = context.api.versions(&key).unwrap_or_default().into_iter().filter(|(_, end)| end.is_none());
-            for (gray, _) in running.filter(|(config, _)| config.audience != Audience::All) {
-                state[format!("gray release {}", gray.audience.gray_name())] = json!(gray.md5);
+            for (config, _) in running {
+                let name = match config.audience {
+                    Audience::All => "revision".to_owned(),
+                    _ => format!("gray release {}", config.audience.gray_name()),
+                };
+                state[name] = json!(config.revision);
             }
         }
         state
@@ -157,9 +162,11 @@ fn current_state(Context { api, operation, .. }: &Context, params: Params) -> Va
     let body = operation.shown_by().and_then(|shown_by| read_as_node(api, shown_by, params));
     let mut shown: Value = body.and_then(|body| serde_json::from_slice(&body).ok()).unwrap_or_default();
     hide_passwords(&mut shown);
-    // The text of a config may contain passwords. Its history has the text.
+    // The text of a config may contain passwords, and the audit trail is not encrypted. Even the MD5 would let somebody test
+    // guesses. The history of the config has both.
     if let Some(shown) = shown.as_object_mut() {
         shown.remove("content");
+        shown.remove("md5");
         shown.remove("encryptedDataKey");
         // The entry has the time.
         shown.remove("createTime");

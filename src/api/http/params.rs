@@ -19,8 +19,13 @@ use crate::http::{ApiError, bad_request};
 
 /// Limit for the number of parameters. No operation has more than twenty.
 const MAX_PARAMS: usize = 1_000;
-/// Parameters that nobody may read. The text of a config may contain passwords.
-const SECRETS: [&str; 10] = [
+/// Parameters that nobody may read. The text of a config may contain passwords, and its MD5 lets somebody test guesses
+/// of them.
+const SECRETS: [&str; 14] = [
+    "md5",
+    "casMd5",
+    "expectedMd5",
+    "replacedMd5",
     "encryptedDataKey",
     "password",
     "oldPassword",
@@ -165,7 +170,7 @@ impl Params {
     }
 
     /// The parameters and the members of the JSON body as one object, for the audit trail. Leaves out the top-level
-    /// names in [`SECRETS`]: passwords, tokens, keys, URLs and the contents of configs.
+    /// names in [`SECRETS`]: passwords, tokens, keys, URLs, and the contents of configs with their MD5.
     pub(crate) fn without_secrets(&self) -> Value {
         let mut all = match self.json() {
             Ok(Some(Value::Object(body))) => body.clone(),
