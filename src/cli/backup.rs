@@ -76,6 +76,7 @@ pub(super) async fn save(BackupArgs { file: path, keep, keys, target }: BackupAr
     let name = scheduled_name(SystemTime::now());
     // Only a good backup gets the name that counts towards `keep`.
     let (file, unconfirmed) = (path.join(&name), path.join(name.clone() + UNCONFIRMED));
+    ensure!(!file.exists(), "{} exists already; make at most one backup per second", file.display());
     let (bytes, is_current) = download_backup(&target, &unconfirmed).await?;
     if keys.primary_id().is_some() && snapshot_key(&unconfirmed)?.is_none() {
         fs::remove_file(&unconfirmed)?;

@@ -6,6 +6,7 @@ use std::{
     net::{TcpListener, TcpStream},
     path::Path,
     process::Stdio,
+    time::{Duration, SystemTime},
 };
 
 use roster_chaos::flip_bit;
@@ -95,6 +96,19 @@ async fn scheduled_backups_keep_the_newest_and_only_a_good_one_counts() {
     assert_eq!(exist(), [false, true, true, true]);
     assert!(refused.contains(".backup.unconfirmed"), "it will never displace a good one: {refused}");
     assert!(age(&cluster.nodes[0]).await > Some(first + 1.0));
+}
+
+#[test]
+fn a_scheduled_backup_does_not_replace_one_of_the_same_second() {
+    let dir = tempfile::tempdir().expect("a directory");
+    #[expect(clippy::disallowed_methods, reason = "the command names its file by the real time")]
+    let now = SystemTime::now();
+    for second in 0..600 {
+        let time = humantime::format_rfc3339_seconds(now + Duration::from_secs(second));
+        fs::write(dir.path().join(format!("roster-{time}.backup").replace(':', "")), "").expect("is written");
+    }
+    let refused = run(&["backup", path(dir.path()), "--keep", "1", "--server", "127.0.0.1:1"]).expect_err("is taken");
+    assert!(refused.contains("exists already"), "{refused}");
 }
 
 /// Answers the next request with the header of a backup of 10 bytes, and with its first bytes.
