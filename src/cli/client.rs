@@ -96,6 +96,7 @@ fn refused(status: StatusCode, body: &[u8]) -> anyhow::Error {
         ErrorCode::PermissionDenied if login_of_commands().is_some() => {
             format!("{message} Set ROSTER_LOGIN to a user who has it")
         }
+        ErrorCode::OldPasswordWrong => format!("{message}: set ROSTER_LOGIN to user:password for this command"),
         _ => message,
     };
     anyhow::Error::msg(RefusedRequest { reason, text })
