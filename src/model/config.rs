@@ -45,6 +45,11 @@ impl ConfigKey {
     pub fn first(namespace: &str) -> Self {
         Self { namespace: namespace.into(), ..Self::default() }
     }
+
+    /// Whether Nacos clients with an encryption plug-in encrypt this config. They decide that by its name.
+    pub fn is_cipher(&self) -> bool {
+        self.id.starts_with("cipher-")
+    }
 }
 
 impl std::fmt::Display for ConfigKey {
@@ -207,7 +212,7 @@ impl Config {
         version: ClusterVersion,
     ) -> Result<(), ConfigError> {
         let Self { key, attributes, .. } = self;
-        if !key.id.starts_with("cipher-") || attributes.data_key.is_some() || version < ClusterVersion::ENCRYPTION {
+        if !key.is_cipher() || attributes.data_key.is_some() || version < ClusterVersion::ENCRYPTION {
             return Ok(());
         }
         let encrypted: Vec<_> =

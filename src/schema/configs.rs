@@ -53,6 +53,9 @@ pub struct ConfigVersion {
     pub tags: CompactString,
     /// The MD5 of the content.
     pub md5: CompactString,
+    /// Whether the content comes with a data key, because a plug-in of the clients has encrypted it.
+    #[serde(default)]
+    pub has_data_key: bool,
     /// The number of this version. Later versions have higher numbers.
     pub revision: u64,
     /// The size of the content.
@@ -84,6 +87,7 @@ impl From<&Config> for ConfigVersion {
             app: attributes.app.clone().unwrap_or_default(),
             tags: attributes.tags.clone().unwrap_or_default(),
             md5: md5.clone(),
+            has_data_key: attributes.data_key.is_some(),
             revision: *revision,
             bytes: content.len(),
             changed_at: changed.at,

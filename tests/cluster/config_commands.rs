@@ -126,4 +126,9 @@ async fn applies_a_directory(node: &Node, dir: &Path) {
     run("diff repo --prune", false, &["remove SHOP/a.txt"]).await;
     run("apply repo --prune", true, &["removed SHOP/a.txt", "changed SHOP/b.json"]).await;
     run("list", true, &["a.yaml", "b.json"]).await;
+    node.ok("POST", "/nacos/v1/cs/configs?group=SHOP&dataId=cipher-db&content=sealed&encryptedDataKey=a2V5", "").await;
+    write("b.json", "3");
+    write("cipher-db", "plain");
+    run("diff repo", false, &["change SHOP/cipher-db (its clients encrypt it"]).await;
+    run("apply repo", false, &["nothing was changed: SHOP/cipher-db"]).await;
 }

@@ -50,6 +50,8 @@ struct PlannedChange {
     /// The MD5 of the config in the cluster. Empty if the config does not exist.
     md5: String,
     format: ConfigFormat,
+    /// Whether a plug-in of the clients has encrypted the config in the cluster.
+    is_encrypted: bool,
 }
 
 impl PlannedChange {
@@ -73,10 +75,11 @@ impl PlannedChange {
         }
     }
 
-    /// Refuses a file that is empty or too large, or that has invalid syntax unless `skip_syntax`. A removal always
-    /// passes.
+    /// Refuses a file that is empty or too large, that would replace an encrypted config, or that has invalid syntax unless
+    /// `skip_syntax`. A removal always passes.
     fn check(&self, skip_syntax: bool) -> anyhow::Result<()> {
         let Some(content) = &self.content else { return Ok(()) };
+        ensure!(!self.is_encrypted, "its clients encrypt it; publish it with a client that has their plug-in");
         let sizes = 1..=roster_model::limits::CONFIG_BYTES;
         ensure!(sizes.contains(&content.len()), "a config has 1 to {} bytes", sizes.end());
         if skip_syntax { Ok(()) } else { Ok(syntax::check(self.format, content)?) }
@@ -134,7 +137,8 @@ impl DirectoryArgs {
             let format = version.and_then(|version| ConfigFormat::named(&version.format)).unwrap_or_default();
             let format = format.or(ConfigFormat::of_file(&key.id));
             let md5 = version.map(|version| version.md5.to_string()).unwrap_or_default();
-            let change = PlannedChange { md5, format, key, content };
+            let is_encrypted = key.is_cipher() && version.is_some_and(|version| version.has_data_key);
+            let change = PlannedChange { md5, format, is_encrypted, key, content };
             current.insert(change.path(), change.md5.clone());
             if change.content.as_deref().is_none_or(|content| md5_of(content) != change.md5) {
                 changes.push(change);
